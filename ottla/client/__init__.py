@@ -1,4 +1,8 @@
-"""The client SDK: Producer, Consumer and Admin, on top of the gRPC API ottla.v1."""
+"""The client SDK: Producer, Consumer and Admin, on top of the gRPC API ottla.v1.
+
+Start with `producer.py`, whose records go through `record_accumulator.py` to `sender.py`, or with `consumer.py`, which
+reads through `fetching/` and joins groups in `group_session.py`. All clients find their nodes in `cluster_view.py`.
+"""
 
 import os
 

@@ -24,6 +24,7 @@ class Background:
         """Start the task group."""
         started = asyncio.Event()
         loop = asyncio.get_running_loop()
+        # This task holds the group, because a client outlives the call that starts it. `stop` awaits it.
         self._task = loop.create_task(self._supervise(started), name=self._name)
         await started.wait()
 

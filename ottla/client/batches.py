@@ -18,14 +18,14 @@ RECORD_OVERHEAD = 32
 
 
 class RecordMetadata(NamedTuple):
-    """The position of a record. offset is -1 with acks=0. timestamp_ms is the broker's if the topic uses
-    LogAppendTime.
-    """
+    """The position of a record."""
 
     topic: str
     partition: int
     offset: int
+    """It is -1 with acks="none", and for a delayed record."""
     timestamp_ms: int
+    """It is the broker's time if the topic uses LogAppendTime."""
 
 
 class Batch:
@@ -116,22 +116,22 @@ class Batch:
 class Delivery:
     """The future of a sent record: `await` returns its RecordMetadata or raises its error."""
 
-    __slots__ = ("_asked", "_index", "_timestamp_ms", "batch")
+    __slots__ = ("_index", "_is_observed", "_timestamp_ms", "batch")
 
     def __init__(self, batch: Batch, index: int, timestamp_ms: int) -> None:
         self.batch = batch
-        self._asked = False
+        self._is_observed = False
         self._index = index
         self._timestamp_ms = timestamp_ms
 
     def __del__(self) -> None:
         """Report the delivery as discarded: the program cannot know its outcome any more."""
-        if not self._asked:
+        if not self._is_observed:
             self.batch.forget()
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
         """Wait for the acknowledgement. Raises DeliveryTimeoutError, UnknownOutcomeError or the broker's error."""
-        self._asked = self.batch.awaited = True
+        self._is_observed = self.batch.awaited = True
         if not self.batch.done.done():
             yield from asyncio.shield(self.batch.done).__await__()
         return self.result()
@@ -142,7 +142,7 @@ class Delivery:
 
     def result(self) -> RecordMetadata:
         """Return the outcome. Only when `done`."""
-        self._asked = self.batch.awaited = True
+        self._is_observed = self.batch.awaited = True
         self.batch.done.result()
         batch = self.batch
         offset = batch.base_offset + self._index if batch.base_offset >= 0 else -1
@@ -151,7 +151,7 @@ class Delivery:
 
     def exception(self) -> BaseException | None:
         """Return the error, or None after a successful delivery. Only when `done`."""
-        self._asked = self.batch.awaited = True
+        self._is_observed = self.batch.awaited = True
         return self.batch.done.exception()
 
 
@@ -194,7 +194,7 @@ class PartitionQueue:
         before = batch.size if batch.count else 0
         index = batch.builder.append(timestamp_ms, key, value, headers)
         if before == 0:
-            # Create the batch only now: if encoding fails, no empty batch must remain.
+            # Queue the batch only now: if encoding fails, no empty batch must remain.
             self.waiting.append(batch)
         full = closed or batch.size >= batch_size
         return Delivery(batch, index, timestamp_ms), batch.size - before, full

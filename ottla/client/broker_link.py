@@ -55,9 +55,9 @@ class BrokerLink:
         self._answered = answered
         self._broken = broken
         self._outstanding: dict[int, InFlightRequest] = {}
-        self._outbox: deque[pb.StreamProduceRequest] = deque()
+        self._unsent: deque[pb.StreamProduceRequest] = deque()
         self._wake = asyncio.Event()
-        self._numbers = 0
+        self._correlation_id = 0
         self._call: grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse] | None = None
         self._reason: Exception | None = None
 
@@ -73,13 +73,13 @@ class BrokerLink:
 
     def send(self, parts: Sequence[InFlightBatch], compression: Compression, transactional_id: str) -> None:
         """Queue one request. transactional_id: "" outside of transactions."""
-        self._numbers += 1
+        self._correlation_id += 1
         request = pb.ProduceRequest(acks=self._acks, timeout_ms=self._timeout_ms, transactional_id=transactional_id)
         for queue, batch in parts:
             batches = batch.sealed(compression, transactional=bool(transactional_id))
             request.partitions.add(topic=queue.topic, partition=queue.partition, batches=batches)
-        self._outstanding[self._numbers] = InFlightRequest(parts, asyncio.get_running_loop().time())
-        self._outbox.append(pb.StreamProduceRequest(correlation_id=self._numbers, request=request))
+        self._outstanding[self._correlation_id] = InFlightRequest(parts, asyncio.get_running_loop().time())
+        self._unsent.append(pb.StreamProduceRequest(correlation_id=self._correlation_id, request=request))
         self._wake.set()
 
     def break_off(self, reason: Exception) -> None:
@@ -109,8 +109,8 @@ class BrokerLink:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            while self._outbox:
-                await call.write(self._outbox.popleft())
+            while self._unsent:
+                await call.write(self._unsent.popleft())
 
     async def _read(self, call: "grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse]") -> None:
         while True:

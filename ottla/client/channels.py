@@ -108,8 +108,8 @@ class ProcessChannels:
     @property
     def senders(self) -> list[RecordSender]:
         """The open producers. A `TestApp` waits for their records."""
-        found = (each() for each in self._senders.valuerefs())
-        return [each for each in found if each is not None]
+        senders = (reference() for reference in self._senders.valuerefs())
+        return [sender for sender in senders if sender is not None]
 
     def started(self, sender: RecordSender) -> None:
         """Add an open producer."""

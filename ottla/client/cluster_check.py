@@ -21,22 +21,21 @@ TOPIC = "__ottla_check"
 ATTEMPT_S = 15.0
 DELIVERY_S = 5.0
 PAUSE_S = 0.3
-NAMED_MAX = 3
+MAX_NAMES_SHOWN = 3
 DAMAGE_MAX = 10
 
 
 class Finding(NamedTuple):
-    """The result of a check.
-
-    problems: sentences; none for a healthy cluster. round_trip_s: the time of the test record, -1.0 if it was not read
-    back. warnings: conditions that need an operator although the cluster works.
-    """
+    """The result of a check."""
 
     problems: list[str]
+    """One sentence for each problem; none for a healthy cluster."""
     nodes: int = 0
     partitions: int = 0
     round_trip_s: float = -1.0
+    """The time that the test record took; -1.0 if it was not read back."""
     warnings: Sequence[str] = ()
+    """Conditions that need an operator although the cluster works."""
 
 
 async def check_cluster(bootstrap: str, wait_s: float = 0.0, nodes: int = 1) -> Finding:
@@ -46,25 +45,25 @@ async def check_cluster(bootstrap: str, wait_s: float = 0.0, nodes: int = 1) -> 
     """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + wait_s
-    found = Finding([])
+    finding = Finding([])
     while True:
         left_s = deadline_s - loop.time()
-        look = _Look(bootstrap, nodes)
+        check = _CheckAttempt(bootstrap, nodes)
         try:
             async with asyncio.timeout(left_s if 0 < left_s < wait_s else ATTEMPT_S):
-                found = await look.run_check()
+                finding = await check.run_check()
         except TimeoutError:
-            # The last check may have been cut short; the result of an earlier one is then more complete.
-            if not found.problems:
-                found = Finding([f"{look.waits_for} did not arrive in time"])
+            # The last check may have been interrupted; the result of an earlier one is then more complete.
+            if not finding.problems:
+                finding = Finding([f"{check.waits_for} did not arrive in time"])
         except OttlaError as error:
-            found = Finding([str(error)])
-        if not found.problems or loop.time() + PAUSE_S >= deadline_s:
-            return found
+            finding = Finding([str(error)])
+        if not finding.problems or loop.time() + PAUSE_S >= deadline_s:
+            return finding
         await asyncio.sleep(PAUSE_S)
 
 
-class _Look:
+class _CheckAttempt:
     """Runs one check. `waits_for` describes the current step, for the error message after a timeout."""
 
     def __init__(self, bootstrap: str, nodes: int) -> None:
@@ -99,7 +98,7 @@ class _Look:
                 return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)
             if TOPIC not in {topic.name for topic in topics}:
                 self.waits_for = f"the topic {TOPIC}"
-                await _make_topic(admin)
+                await _create_topic(admin)
         self.waits_for = f"a record that was written to {TOPIC}"
         round_trip_s = await _round_trip(self._bootstrap)
         return Finding([], len(cluster.brokers), partitions, round_trip_s, warnings)
@@ -133,24 +132,26 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     problems = []
     if cluster.controller_id < 0:
         problems.append("there is no controller: too few voters are up")
-    gone = [str(each.node_id) for each in cluster.brokers if each.fenced]
+    gone = [str(broker.node_id) for broker in cluster.brokers if broker.fenced]
     if gone:
         problems.append(f"node {', '.join(gone)} does not serve")
-    full = [str(each.node_id) for each in cluster.brokers if each.disk_full]
+    full = [str(broker.node_id) for broker in cluster.brokers if broker.disk_full]
     if full:
         problems.append(f"the disk of node {', '.join(full)} is full")
     for broker in cluster.brokers:
         problems += [f"node {broker.node_id} is degraded: {fault.description}" for fault in broker.degradations]
-    wrong = [str(each.node_id) for each in cluster.brokers if each.clock_off_ms]
+    wrong = [str(broker.node_id) for broker in cluster.brokers if broker.clock_off_ms]
     if wrong:
         problems.append(f"the clock of node {', '.join(wrong)} differs from the others'")
-    partitions = [(f"{topic.name}-{each.partition}", each) for topic in topics for each in topic.partitions]
+    partitions = [
+        (f"{topic.name}-{partition.partition}", partition) for topic in topics for partition in topic.partitions
+    ]
     down = {broker.node_id for broker in cluster.brokers if broker.fenced}
     leaderless: dict[str, list[str]] = {}
     for name, partition in partitions:
         if partition.leader_id < 0:
             leaderless.setdefault(_remedy(partition, down), []).append(name)
-    behind = [name for name, each in partitions if len(each.isr) < len(each.replicas)]
+    behind = [name for name, partition in partitions if len(partition.isr) < len(partition.replicas)]
     problems += [f"there is no leader for {_name_list(names)} ({remedy})" for remedy, names in leaderless.items()]
     if behind:
         problems.append(f"a replica is missing in {_name_list(behind)}")
@@ -171,11 +172,11 @@ def _remedy(partition: pb.Partition, down: Container[int]) -> str:
 
 
 def _name_list(names: Sequence[str]) -> str:
-    more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - MAX_NAMES_SHOWN
+    return ", ".join(names[:MAX_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
-async def _make_topic(admin: Admin) -> None:
+async def _create_topic(admin: Admin) -> None:
     try:
         await admin.create_topic(TOPIC, partitions=1, configs={"retention.ms": "3600000"})
     except BrokerError as error:

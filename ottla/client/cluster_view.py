@@ -43,21 +43,22 @@ Reply = TypeVar("Reply")
 
 
 class Leader(msgspec.Struct, frozen=True):
-    """The leader of a partition. node_id -1: none at the moment."""
+    """The leader of a partition."""
 
     node_id: int
+    """It is -1 while the partition has no leader."""
     epoch: int
 
 
 class TopicView(msgspec.Struct):
-    """The last known state of a topic. max_message_bytes: the maximum batch size, 0 if unknown. replicas: the nodes
-    that have any of its partitions, if the client has a configuration.
-    """
+    """The last known state of a topic."""
 
     topic_id: str
     max_message_bytes: int = 0
+    """The maximum batch size; 0 if unknown."""
     leaders: list[Leader] = msgspec.field(default_factory=list)
     replicas: frozenset[int] = frozenset()
+    """The nodes that have any of its partitions. Only a client with a configuration collects them."""
     uses_object_store: bool = False
 
     @property
@@ -77,7 +78,7 @@ class ClusterView:
         """
         self._opener = ClientChannels()
         self._bootstrap, self.config = addresses_and_config(bootstrap, is_real=self._opener.reaches_brokers)
-        self._guesses = ",".join(self._bootstrap) == DEFAULT_BOOTSTRAP
+        self._uses_default_bootstrap = ",".join(self._bootstrap) == DEFAULT_BOOTSTRAP
         self.has_reached_node = False
         """Whether any node has ever responded, even with a refusal. Until then, the addresses may be wrong."""
         self._diagnosed: set[str] = set()
@@ -164,9 +165,9 @@ class ClusterView:
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._refreshing = done
         try:
-            wanted = sorted({*self.topics, *topics}) or [""]
-            for first in range(0, len(wanted), MAX_TOPICS_PER_REQUEST):
-                self._apply_metadata(await self._metadata_of(wanted[first : first + MAX_TOPICS_PER_REQUEST]))
+            names = sorted({*self.topics, *topics}) or [""]
+            for first in range(0, len(names), MAX_TOPICS_PER_REQUEST):
+                self._apply_metadata(await self._metadata_of(names[first : first + MAX_TOPICS_PER_REQUEST]))
         finally:
             done.set_result(None)
 
@@ -182,13 +183,13 @@ class ClusterView:
         node_id: int | None = None,
     ) -> Reply:
         """Call the admin service at the first node that responds, with recently failed nodes last; see
-        `_first_answer`.
+        `_first_response`.
         """
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
             return await attempt(admin_pb2_grpc.AdminServiceStub(channel), call_timeout_s(timeout_s))
 
-        return await self._first_answer(on_channel, node_id)
+        return await self._first_response(on_channel, node_id)
 
     async def ask_log(
         self,
@@ -197,12 +198,12 @@ class ClusterView:
         timeout_s: float = ATTEMPT_TIMEOUT_S,
         node_id: int | None = None,
     ) -> Reply:
-        """Call the log service at the first node that responds, or at `node_id`; see `_first_answer`."""
+        """Call the log service at the first node that responds, or at `node_id`; see `_first_response`."""
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
             return await attempt(log_pb2_grpc.LogServiceStub(channel), call_timeout_s(timeout_s))
 
-        return await self._first_answer(on_channel, node_id)
+        return await self._first_response(on_channel, node_id)
 
     async def ask_groups(
         self,
@@ -211,12 +212,12 @@ class ClusterView:
         timeout_s: float = ATTEMPT_TIMEOUT_S,
         node_id: int | None = None,
     ) -> Reply:
-        """Call the group service at the first node that responds, or at `node_id`; see `_first_answer`."""
+        """Call the group service at the first node that responds, or at `node_id`; see `_first_response`."""
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
             return await attempt(groups_pb2_grpc.GroupServiceStub(channel), call_timeout_s(timeout_s))
 
-        return await self._first_answer(on_channel, node_id)
+        return await self._first_response(on_channel, node_id)
 
     async def ask_messaging(
         self,
@@ -224,20 +225,20 @@ class ClusterView:
         *,
         timeout_s: float = ATTEMPT_TIMEOUT_S,
     ) -> Reply:
-        """Call the messaging service at the first node that responds; see `_first_answer`."""
+        """Call the messaging service at the first node that responds; see `_first_response`."""
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
             return await attempt(messaging_pb2_grpc.MessagingServiceStub(channel), call_timeout_s(timeout_s))
 
-        return await self._first_answer(on_channel, None)
+        return await self._first_response(on_channel, None)
 
     async def topic_names(self) -> list[str]:
         """Return all topic names except internal ones. Raises NoBrokerError."""
         request = pb.GetMetadataRequest()
         reply = await self.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
-        return sorted(each.name for each in reply.topics if not each.internal)
+        return sorted(topic.name for topic in reply.topics if not topic.internal)
 
-    async def _first_answer(
+    async def _first_response(
         self, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], node_id: int | None
     ) -> Reply:
         """Return the first useful response. After a status in `UNREACHABLE`, the next node is tried; other
@@ -250,7 +251,7 @@ class ClusterView:
         refusals: list[str] = []
         silent: dict[str, list[str]] = {}
         suspects: list[str] = []
-        addresses = [self.address_of(node_id)] if node_id is not None else self._by_trust()
+        addresses = [self.address_of(node_id)] if node_id is not None else self._addresses_by_last_failure()
         loop = asyncio.get_running_loop()
         for address in addresses:
             try:
@@ -296,39 +297,39 @@ class ClusterView:
         for channel in self._channels.values():
             await channel.close()
 
-    def _by_trust(self) -> list[str]:
+    def _addresses_by_last_failure(self) -> list[str]:
         return sorted(self.known_addresses, key=lambda address: self._failed_at.get(address, 0.0))
 
     def _apply_metadata(self, response: pb.GetMetadataResponse) -> None:
         for broker in response.brokers:
             self.addresses[broker.node_id] = f"{broker.host}:{broker.port}"
-        if self._guesses and self.addresses:
+        if self._uses_default_bootstrap and self.addresses:
             # The other default addresses may belong to another cluster.
             self._bootstrap.clear()
         for topic in response.topics:
             if topic.HasField("error"):
                 # A node that is behind does not yet know what other nodes have reported.
                 if response.metadata_offset >= self._metadata_offset:
-                    self._take_error(topic)
+                    self._apply_error(topic)
                 continue
             self.errors.pop(topic.name, None)
-            self._take_topic(topic)
+            self._apply_topic(topic)
         self._metadata_offset = max(self._metadata_offset, response.metadata_offset)
 
-    def _take_error(self, topic: pb.Topic) -> None:
+    def _apply_error(self, topic: pb.Topic) -> None:
         self.errors[topic.name] = BrokerError(topic.error)
         if int(topic.error.code) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             self.topics.pop(topic.name, None)
 
-    def _take_topic(self, topic: pb.Topic) -> None:
+    def _apply_topic(self, topic: pb.Topic) -> None:
         view = self.topics.get(topic.name)
         if view is None or view.topic_id != topic.topic_id:
             view = self.topics[topic.name] = TopicView(topic.topic_id)
         view.max_message_bytes = topic.max_message_bytes
         view.uses_object_store = topic.uses_object_store
         if self.config is not None:
-            view.replicas = frozenset(each for partition in topic.partitions for each in partition.replicas)
-        for partition in sorted(topic.partitions, key=lambda each: each.partition):
+            view.replicas = frozenset(replica for partition in topic.partitions for replica in partition.replicas)
+        for partition in sorted(topic.partitions, key=lambda partition: partition.partition):
             leader = Leader(partition.leader_id, partition.leader_epoch)
             if partition.partition >= len(view.leaders):
                 view.leaders.append(leader)
@@ -363,7 +364,7 @@ def _listed(bootstrap: str | Sequence[str]) -> list[str]:
 
 def _no_broker(refusals: Sequence[str], silent: Mapping[str, Sequence[str]]) -> NoBrokerError:
     """Return the error for a request that no node has served. silent: addresses by the reason."""
-    causes = "; ".join(f"{', '.join(each)}: {reason}" for reason, each in silent.items())
+    causes = "; ".join(f"{', '.join(addresses)}: {reason}" for reason, addresses in silent.items())
     if refusals:
         absent = f"; no response from {causes}" if silent else ""
         others = f"; {len(refusals) - 1} more refused the request, too" if len(refusals) > 1 else ""

@@ -4,13 +4,14 @@ import asyncio
 import random
 import re
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from types import TracebackType
 from typing import Self, TypeVar, get_args
 
 from ottla.client.background import Background
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
+from ottla.client.consumer_positions import ConsumerPositions
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import ClientError, ClosedError, NoBrokerError
 from ottla.client.fetching.partition_reader import REFRESH_PAUSE_S, PartitionReader, PartitionRecords, Reset, Start
@@ -19,7 +20,7 @@ from ottla.client.group_offsets import GroupOffsets
 from ottla.client.group_session import GroupSession, RebalanceListener
 from ottla.client.liveness.blocked_heartbeats import BlockedHeartbeats
 from ottla.client.membership_state import MemberSettings
-from ottla.client.offsets import IsolationLevel, OffsetAndTime, OffsetSpec, find_offsets
+from ottla.client.offsets import IsolationLevel
 from ottla.client.randomness import new_random
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, Positions, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
@@ -30,10 +31,39 @@ FOREVER_S = 3600.0
 LOOK_UP_MAX_WAIT_S = 1.0
 
 
-class Consumer:
+class Consumer(ConsumerPositions):
     """Reads the partitions given to `assign`, or with a `group_id` its share of the topics given to `subscribe`.
 
     Use it as `async with Consumer("host:port") as consumer`, then `async for record in consumer`, or call `poll`.
+
+    The settings for groups have Kafka's names and meanings.
+
+    Args:
+        bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
+            `OTTLA_BOOTSTRAP`, the file in `OTTLA_CLIENT_CONFIG`, or a local cluster.
+        group_id: The consumer group, which assigns partitions and stores positions.
+        group_instance_id: Makes a static member, which may be absent for the session timeout without a rebalance.
+        client_id: The name that descriptions of the group show.
+        group_remote_assignor: How the coordinator distributes partitions, if most members ask for the same: "uniform"
+            or "range".
+        enable_auto_commit: Whether positions are committed within `poll` and at the end.
+        auto_commit_interval_ms: The time between two automatic commits.
+        session_timeout_ms: The consumer loses its partitions after this long without a heartbeat.
+        heartbeat_interval_ms: The time between heartbeats. They continue while the program blocks the event loop.
+        max_poll_interval_ms: The consumer leaves its group after this long without a poll.
+        rebalance_timeout_ms: How long it may take to release revoked partitions; by default a little more than
+            `max_poll_interval_ms`.
+        metadata_max_age_ms: How often a subscription by pattern looks for new topics.
+        auto_offset_reset: Where to start without a committed position, or when it is no longer in the log.
+        isolation_level: "read_uncommitted" also returns the records of open and aborted transactions.
+        max_buffer_bytes: The maximum size of the buffered records of each broker.
+        max_block_s: How long `start` waits for the cluster.
+        resolve_claim_checks: False returns the claim checks of large values, instead of downloading the values. So does
+            a consumer without `claim.check.url`, with a warning.
+        rng: The source of random choices, for reproducible tests.
+
+    Raises:
+        ClientError: A setting is invalid.
     """
 
     def __init__(
@@ -58,25 +88,10 @@ class Consumer:
         resolve_claim_checks: bool = True,
         rng: random.Random | None = None,
     ) -> None:
-        """`auto_offset_reset`: where to start when the group has no committed position or the position is no longer in
-        the log. `max_buffer_bytes`: the maximum size of the buffered records of each broker. `isolation_level`:
-        "read_uncommitted" also returns the records of open and aborted transactions. `resolve_claim_checks`: False
-        returns the claim checks of large values, instead of downloading the values. So does a consumer without
-        `claim.check.url`, with a warning.
-
-        The settings for groups have Kafka's names and meanings. `group_instance_id` makes a static member, which may be
-        absent for the session timeout without a rebalance. `group_remote_assignor` (uniform or range) selects how the
-        coordinator distributes partitions, if most members ask for the same. Positions are committed within `poll`
-        every `auto_commit_interval_ms`, and at the end, unless `enable_auto_commit` is False. A consumer loses its
-        partitions when it sends no heartbeat for `session_timeout_ms`, does not poll for `max_poll_interval_ms`, or
-        does not release revoked partitions within `rebalance_timeout_ms` (default: shortly after
-        `max_poll_interval_ms`). Heartbeats continue while the program blocks the event loop. Raises ClientError for
-        invalid settings.
-        """
         _check_choice("auto_offset_reset", auto_offset_reset, get_args(Reset))
         _check_choice("isolation_level", isolation_level, get_args(IsolationLevel))
         self._view = ClusterView(bootstrap)
-        self._background = Background("ottla consumer", self._died)
+        self._background = Background("ottla consumer", self._on_background_failure)
         self._max_block_s = max_block_s
         rng = rng or new_random()
         self._reader = PartitionReader(
@@ -159,7 +174,11 @@ class Consumer:
         return self
 
     async def start(self) -> Self:
-        """Start the consumer. Raises NoBrokerError when no bootstrap address answers within `max_block_s`."""
+        """Start the consumer.
+
+        Raises:
+            NoBrokerError: No bootstrap address responds within `max_block_s`.
+        """
         await self._background.start()
         self._background.spawn(self._reader.run_subscriptions())
         if self._group is not None:
@@ -191,7 +210,8 @@ class Consumer:
     async def stop(self, *, commit: bool = True) -> None:
         """Leave the group and close the consumer. Buffered records that `poll` has not returned are discarded.
 
-        With `commit`, the positions after the returned records are committed, unless auto commit is disabled.
+        Args:
+            commit: Whether to commit the positions after the returned records, unless auto commit is disabled.
         """
         if self._leaving:
             return
@@ -221,19 +241,16 @@ class Consumer:
         waited = interrupted and self._cancelled_in_poll
         await self.stop(commit=error is None or waited)
 
-    async def partitions_of(self, topic: str) -> list[TopicPartition]:
-        """Return all partitions of a topic. Raises BrokerError when the topic does not exist."""
-        await self._view.refresh([topic])
-        view = self._view.topics.get(topic)
-        if view is None:
-            raise self._view.errors.get(topic) or NoBrokerError(f"the metadata of topic {topic} is not available yet")
-        return [TopicPartition(topic, index) for index in range(len(view.leaders))]
-
     def assign(self, partitions: Iterable[tuple[str, int]], *, start: Start | None = None) -> None:
-        """Read exactly these partitions. New ones begin at `start`: a name or an offset.
+        """Read exactly these partitions.
 
-        "committed" continues at the group's committed positions. It is the default with a `group_id`; "earliest" is the
-        default without. Raises ClientError while there is a subscription.
+        Args:
+            partitions: Pairs of a topic and a partition number.
+            start: Where new partitions begin: an offset, "earliest", "latest" or "committed". The default is
+                "committed" with a `group_id`, and "earliest" without.
+
+        Raises:
+            ClientError: The consumer has a subscription.
         """
         if self._group is not None and self._group.subscribed:
             raise ClientError("the group assigns the partitions of this consumer; call unsubscribe before assign")
@@ -241,24 +258,27 @@ class Consumer:
             self._require_group()
         if start is None:
             start = "earliest" if self._group is None else "committed"
-        self._reader.assign([TopicPartition(*each) for each in partitions], start)
+        self._reader.assign([TopicPartition(*partition) for partition in partitions], start)
 
     async def subscribe(
         self, topics: Sequence[str] | str | re.Pattern[str], *, listener: RebalanceListener | object | None = None
     ) -> None:
-        """Subscribe to topics, or to all topics whose whole names match a compiled pattern.
+        """Subscribe to topics. The consumer joins the group with the next `poll`.
 
-        The consumer joins the group with the next `poll`. `listener` may have the methods of RebalanceListener, plain
-        or async, which `poll` calls. The topics need not exist yet. Raises ClientError without a `group_id`, or when
-        partitions are assigned.
+        Args:
+            topics: Names, or a compiled pattern that matches whole names. The topics need not exist yet.
+            listener: An object with any methods of `RebalanceListener`, plain or async, which `poll` calls.
+
+        Raises:
+            ClientError: The consumer has no `group_id`, or has partitions from `assign`.
         """
         group = self._require_group()
         if not group.subscribed and self._reader.positions:
             raise ClientError("partitions are assigned to this consumer; call assign([]) first")
-        wanted = [topics] if isinstance(topics, str) else topics
-        if not isinstance(wanted, re.Pattern) and not all(wanted):
+        subscription = [topics] if isinstance(topics, str) else topics
+        if not isinstance(subscription, re.Pattern) and not all(subscription):
             raise ClientError("a topic name must not be empty")
-        await group.subscribe(wanted, listener)
+        await group.subscribe(subscription, listener)
 
     async def unsubscribe(self) -> None:
         """Leave the group. The program may then call `subscribe` or `assign`."""
@@ -275,10 +295,14 @@ class Consumer:
         return list(self._group.topics) if self._group is not None else []
 
     async def commit(self, offsets: Positions | None = None) -> None:
-        """Commit the given offsets, or the positions after all returned records. They are durable when this returns.
+        """Commit offsets for the group. They are durable when this returns.
 
-        Raises NotMemberError, or BrokerError with UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH, when the partitions may
-        already belong to other members.
+        Args:
+            offsets: The next offset to read, by partition; by default the positions after all returned records.
+
+        Raises:
+            NotMemberError: The consumer is not a member at the moment.
+            BrokerError: With UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH, other members may have the partitions.
         """
         group = self._require_group()
         self._check()
@@ -287,15 +311,22 @@ class Consumer:
             return
         await group.commit(
             {
-                TopicPartition(*where): each if isinstance(each, OffsetAndMetadata) else OffsetAndMetadata(each)
-                for where, each in offsets.items()
+                TopicPartition(*where): offset if isinstance(offset, OffsetAndMetadata) else OffsetAndMetadata(offset)
+                for where, offset in offsets.items()
             }
         )
 
     async def committed(self, partitions: Iterable[tuple[str, int]]) -> dict[TopicPartition, OffsetAndMetadata | None]:
-        """Return the group's committed offsets, None for partitions without one. Raises BrokerError."""
+        """Return the group's committed offsets, None for partitions without one.
+
+        Args:
+            partitions: Pairs of a topic and a partition number.
+
+        Raises:
+            BrokerError: The coordinator refuses the request.
+        """
         self._check()
-        return await self._require_group().committed([TopicPartition(*each) for each in partitions])
+        return await self._require_group().committed([TopicPartition(*partition) for partition in partitions])
 
     async def _committed(
         self, partitions: Collection[TopicPartition]
@@ -303,53 +334,31 @@ class Consumer:
         # The reader retries. A longer wait would delay its other partitions.
         return await self._require_group().committed(partitions, LOOK_UP_MAX_WAIT_S)
 
-    def seek(self, where: tuple[str, int], offset: Start) -> None:
-        """Continue an assigned partition at an offset, "earliest", "latest" or "committed"."""
-        if offset == "committed":
-            self._require_group()
-        self._reader.seek(TopicPartition(*where), offset)
-
-    def pause(self, where: tuple[str, int]) -> None:
-        """Return no records of a partition until `resume`."""
-        self._reader.pause(TopicPartition(*where))
-
-    def resume(self, where: tuple[str, int]) -> None:
-        """Continue a paused partition at its position."""
-        self._reader.resume(TopicPartition(*where))
-
-    @property
-    def paused(self) -> list[TopicPartition]:
-        """Return the paused partitions."""
-        return [where for where, each in self._reader.positions.items() if each.paused]
-
-    @property
-    def assignment(self) -> list[TopicPartition]:
-        """Return the assigned partitions."""
-        return list(self._reader.positions)
-
-    def position(self, where: tuple[str, int]) -> int | None:
-        """Return the offset of the next record of a partition, or None while it is not known yet."""
-        offset = self._reader.assigned(TopicPartition(*where)).next_offset
-        return offset if offset >= 0 else None
-
-    def lag(self, where: tuple[str, int]) -> int | None:
-        """Return the number of records up to the last known end, or None while that is not known yet."""
-        position = self._reader.assigned(TopicPartition(*where))
-        if position.next_offset < 0 or position.end_offset < 0:
-            return None
-        return max(position.end_offset - position.next_offset, 0)
-
     async def poll(self, timeout_s: float = 1.0, max_records: int = 500) -> list[ConsumerRecord]:
-        """Return up to `max_records` as soon as there are any, or an empty list after `timeout_s`.
+        """Return records as soon as there are any.
 
-        Group rebalances happen within this call. Each call marks the records of the previous one as processed. Raises
-        BrokerError, ClosedError, UnreadableRecordsError.
+        Group rebalances happen within this call. Each call marks the records of the previous one as processed.
+
+        Args:
+            timeout_s: After this time, the result is an empty list.
+            max_records: The maximum number of records to return.
+
+        Raises:
+            BrokerError: A broker refuses the consumer.
+            ClosedError: The consumer was stopped.
+            UnreadableRecordsError: Records cannot be decoded; `seek` skips them.
         """
         return await self._poll(timeout_s, lambda: self._reader.take_records(max_records))
 
     async def poll_partitions(self, timeout_s: float = 1.0, max_records: int = 500) -> list[PartitionRecords]:
-        """Like `poll`, but return lists of records with their partitions, which takes less processor time. A partition
-        may occur several times.
+        """Do the same as `poll`, but group the records by partition, which takes less processor time.
+
+        Args:
+            timeout_s: After this time, the result is an empty list.
+            max_records: The maximum number of records to return.
+
+        Returns:
+            Pairs of a partition and its records. A partition may occur several times.
         """
         return await self._poll(timeout_s, lambda: self._reader.take_partitions(max_records))
 
@@ -400,13 +409,6 @@ class Consumer:
                         break
                 records = self._reader.take_records(1)
 
-    async def offsets(self, queries: Mapping[tuple[str, int], OffsetSpec | int]) -> dict[TopicPartition, OffsetAndTime]:
-        """Look up offsets by name, or by a timestamp in milliseconds. Raises BrokerError."""
-        if any(self._view.leader(*where).node_id < 0 for where in queries):
-            await self._view.refresh(sorted({topic for topic, _ in queries}))
-        offsets = await find_offsets(self._view, queries, self._reader.isolation_level)
-        return {TopicPartition(*where): offset for where, offset in offsets.items()}
-
     def _check(self) -> None:
         self._background.check()
         if self._closed:
@@ -423,12 +425,7 @@ class Consumer:
             member = self._group.membership
             member.polling, member.polled_s = polling, now_s
 
-    def _require_group(self) -> GroupSession:
-        if self._group is None:
-            raise ClientError("this consumer has no group; create it with Consumer(..., group_id=...)")
-        return self._group
-
-    def _died(self, error: BaseException) -> None:
+    def _on_background_failure(self, error: BaseException) -> None:
         self._reader.fail(ClientError(f"the consumer stopped working: {error!r}"))
 
 

@@ -46,4 +46,4 @@ def _read(kind: type[M], data: bytes) -> M:
 
 
 def _flat(topics: Iterable[SubscribedPartitions]) -> tuple[TopicPartition, ...]:
-    return tuple(TopicPartition(each.topic, index) for each in topics for index in each.partitions)
+    return tuple(TopicPartition(topic.topic, index) for topic in topics for index in topic.partitions)

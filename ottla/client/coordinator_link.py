@@ -72,9 +72,13 @@ class CoordinatorLink:
     ) -> Reply:
         """Send a request to the coordinator. Find the new coordinator and retry when it has moved.
 
-        timeout_s: for one attempt. A long attempt ends early when the coordinator has moved. Raises BrokerError when
-        the coordinator refuses the request, and NoBrokerError when there is none for `max_wait_s`, or at once if no
-        node has ever responded.
+        Args:
+            refusal: Returns the error in a response, if any.
+            timeout_s: The limit for one attempt. A long attempt ends early when the coordinator has moved.
+
+        Raises:
+            BrokerError: The coordinator refuses the request.
+            NoBrokerError: There is no coordinator for `max_wait_s`, or no node has ever responded.
         """
         return await self.call_on_channel(
             lambda channel, timeout: attempt(groups_pb2_grpc.GroupServiceStub(channel), timeout),
@@ -137,26 +141,26 @@ class CoordinatorLink:
         """Await a call, but only until the group has another coordinator: a paused node neither responds nor
         disconnects.
         """
-        answers: list[Reply] = []
+        responses: list[Reply] = []
 
         async def answered() -> None:
-            answers.append(await call)
+            responses.append(await call)
 
         await run_until_first_ends(answered(), self._until_moved(address))
-        if not answers:
+        if not responses:
             raise NoBrokerError(f"the call to the coordinator of {self._kind} {self._key} was cancelled")
-        return answers[0]
+        return responses[0]
 
     async def _until_moved(self, address: str) -> None:
         while True:
             await asyncio.sleep(WATCH_S)
             try:
-                found = await self.find()
+                current = await self.find()
             except ClientError:
                 continue
-            if found != address:
+            if current != address:
                 self._forget(address)
-                raise NoBrokerError(f"the coordinator of {self._kind} {self._key} has moved to {found}")
+                raise NoBrokerError(f"the coordinator of {self._kind} {self._key} has moved to {current}")
 
     async def watch_member(self, member_id: str, called: Callable[[], None]) -> None:
         """Keep a call open to the coordinator that answered last, until the call ends.
@@ -170,8 +174,8 @@ class CoordinatorLink:
         call = stub.WatchMember(pb.WatchMemberRequest(group_id=self._key, member_id=member_id))
         self._watch = _MemberWatch(address, call)
         try:
-            async for answer in call:
-                if answer.HasField("error"):
+            async for response in call:
+                if response.HasField("error"):
                     return
                 called()
         except grpc.aio.AioRpcError as error:
@@ -202,10 +206,10 @@ class CoordinatorLink:
             # Such a node would also ignore the transactional id in all other requests.
             message = "a node of release 0.1.0 has no transactions: upgrade all nodes, then raise the metadata level"
             raise BrokerError(common_pb2.Error(code=common_pb2.ERROR_CODE_UNSUPPORTED_VERSION, message=message))
-        found = reply.coordinators[0]
-        if found.HasField("error"):
-            raise BrokerError(found.error)
-        return f"{found.host}:{found.port}"
+        coordinator = reply.coordinators[0]
+        if coordinator.HasField("error"):
+            raise BrokerError(coordinator.error)
+        return f"{coordinator.host}:{coordinator.port}"
 
     def _forget(self, address: str) -> None:
         if self._address == address:

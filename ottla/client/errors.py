@@ -25,6 +25,9 @@ class ClientError(OttlaError):
 class BrokerError(ClientError):
     """A broker rejected the request. `leader_id` and `leader_address` name the current leader if known, otherwise -1
     and "".
+
+    Args:
+        error: The error in the broker's response.
     """
 
     def __init__(self, error: common_pb2.Error) -> None:
@@ -38,16 +41,20 @@ class BrokerError(ClientError):
 
     @classmethod
     def of_call(cls, error: grpc.aio.AioRpcError) -> "BrokerError":
-        """Create it from the status and google.rpc details of a failed call."""
-        found = common_pb2.Error(message=plain_reason(error))
+        """Create it from the status and google.rpc details of a failed call.
+
+        Args:
+            error: The exception of gRPC.
+        """
+        details = common_pb2.Error(message=plain_reason(error))
         status = from_call(cast("Any", error))
         for packed in status.details if status is not None else ():
             info, retry = ErrorInfo(), RetryInfo()
             if packed.Unpack(info):
-                found.code = common_pb2.ErrorCode.Value(f"ERROR_CODE_{info.reason}")
+                details.code = common_pb2.ErrorCode.Value(f"ERROR_CODE_{info.reason}")
             elif packed.Unpack(retry):
-                found.retriable = True
-        return cls(found)
+                details.retriable = True
+        return cls(details)
 
 
 def plain_reason(error: grpc.aio.AioRpcError) -> str:
@@ -92,7 +99,12 @@ class TlsError(ClientError):
 
 
 class AuthenticationError(BrokerError):
-    """A node has refused the client's password, token or certificate, or requires one."""
+    """A node has refused the client's password, token or certificate, or requires one.
+
+    Args:
+        address: The node's address.
+        reason: What the node has said.
+    """
 
     def __init__(self, address: str, reason: str) -> None:
         super().__init__(
@@ -154,6 +166,10 @@ class RecordTooLargeError(ClientError):
 class ClaimCheckError(ClientError):
     """A large value cannot be stored or read. It is `retriable` if the object store is unavailable or denies access,
     but not if the value is missing or damaged, or its claim check is refused.
+
+    Args:
+        message: What has failed.
+        retriable: Whether another attempt can succeed.
     """
 
     def __init__(self, message: str, *, retriable: bool = False) -> None:
@@ -186,9 +202,16 @@ class NoOffsetError(ClientError):
 
 
 class UnreadableRecordsError(ClientError):
-    """Records of a partition are encoded incorrectly, or a large value is missing or refused. The consumer stays
-    at this position and raises the error again until the program calls `seek`; `next_offset` is the first offset after
+    """Records of a partition are encoded incorrectly, or a large value is missing or refused. The consumer stays at
+    this position and raises the error again until the program calls `seek`; `next_offset` is the first offset after
     them.
+
+    Args:
+        topic: The name of the topic.
+        partition: The number of the partition.
+        offset: The first unreadable offset.
+        next_offset: The first offset after the unreadable records.
+        why: The reason.
     """
 
     code = ErrorCode.INVALID_RECORD

@@ -29,7 +29,11 @@ class GroupAdmin:
     _view: ClusterView
 
     async def coordinator(self, group_id: str) -> int:
-        """Return the node that coordinates a group."""
+        """Return the node that coordinates a group.
+
+        Args:
+            group_id: The id of the consumer group.
+        """
         request = pb.FindCoordinatorRequest(group_ids=[group_id])
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + MAX_WAIT_S
@@ -38,10 +42,10 @@ class GroupAdmin:
                 reply = await self._view.ask_groups(
                     lambda stub, timeout: stub.FindCoordinator(request, timeout=timeout)
                 )
-                found = reply.coordinators[0]
-                if not found.HasField("error"):
-                    return found.node_id
-                raise BrokerError(found.error)
+                coordinator = reply.coordinators[0]
+                if not coordinator.HasField("error"):
+                    return coordinator.node_id
+                raise BrokerError(coordinator.error)
             except ClientError as error:
                 if not error.retriable or not self._view.has_reached_node or loop.time() > deadline_s:
                     raise
@@ -50,8 +54,14 @@ class GroupAdmin:
             await asyncio.sleep(PAUSE_S)
 
     async def groups(self, states: Sequence[str] = (), types: Sequence[str] = ()) -> list[pb.ListedGroup]:
-        """Return all groups, by name. The groups of a fenced broker have moved to other coordinators. Raises
-        NoBrokerError if a broker that is not fenced does not respond, because only it knows its groups.
+        """Return groups, sorted by name. The groups of a fenced broker have moved to other coordinators.
+
+        Args:
+            states: Return only groups in these states, such as "Stable".
+            types: Return only groups of these types, such as "consumer".
+
+        Raises:
+            NoBrokerError: A broker that is not fenced does not respond. Only it knows its groups.
         """
         request = pb.ListGroupsRequest(states=states, types=types)
         loop = asyncio.get_running_loop()
@@ -61,18 +71,18 @@ class GroupAdmin:
             cluster = await self._view.call(
                 lambda stub, timeout: stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), timeout=timeout)
             )
-            found: dict[str, pb.ListedGroup] = {}
+            groups: dict[str, pb.ListedGroup] = {}
             absent: list[str] = []
-            for node_id in sorted(each.node_id for each in cluster.brokers if not each.fenced):
+            for node_id in sorted(broker.node_id for broker in cluster.brokers if not broker.fenced):
                 try:
                     reply = await self._groups_of(node_id, request)
                 except NoBrokerError as error:
                     if await self._may_coordinate(node_id):
                         absent.append(f"node {node_id} ({error})")
                     continue
-                found |= {each.group_id: each for each in reply.groups}
+                groups |= {group.group_id: group for group in reply.groups}
             if not absent:
-                return [found[group_id] for group_id in sorted(found)]
+                return [groups[group_id] for group_id in sorted(groups)]
             if loop.time() > deadline_s:
                 raise NoBrokerError(
                     f"the groups of {', '.join(absent)} are unknown: it does not respond, and no controller has moved "
@@ -104,46 +114,76 @@ class GroupAdmin:
             await asyncio.sleep(PAUSE_S)
 
     async def describe_group(self, group_id: str) -> pb.DescribedGroup:
-        """Return state, assignor and members. Raises BrokerError GROUP_ID_NOT_FOUND."""
+        """Return a group's state, assignor and members.
+
+        Args:
+            group_id: The id of the consumer group.
+
+        Raises:
+            BrokerError: With GROUP_ID_NOT_FOUND, the group does not exist.
+        """
         request = pb.DescribeGroupsRequest(group_ids=[group_id])
         reply = await self._link(group_id).call(
             lambda stub, timeout: stub.DescribeGroups(request, timeout=timeout),
-            lambda answer: refused(answer.groups[0]),
+            lambda response: refused(response.groups[0]),
             max_wait_s=MAX_WAIT_S,
         )
         return reply.groups[0]
 
     async def delete_group(self, group_id: str) -> None:
-        """Delete a group without members, with its offsets."""
+        """Delete a group without members, with its offsets.
+
+        Args:
+            group_id: The id of the consumer group.
+        """
         request = pb.DeleteGroupsRequest(group_ids=[group_id])
         await self._link(group_id).call(
             lambda stub, timeout: stub.DeleteGroups(request, timeout=timeout),
-            lambda answer: refused(answer.groups[0]),
+            lambda response: refused(response.groups[0]),
             max_wait_s=MAX_WAIT_S,
         )
 
     async def group_offsets(
         self, group_id: str, partitions: Collection[TopicPartition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
-        """Return a group's committed offsets, for all or the given partitions."""
+        """Return a group's committed offsets, None for partitions without one.
+
+        Args:
+            group_id: The id of the consumer group.
+            partitions: The partitions; by default all that have an offset.
+        """
         offsets = GroupOffsets(self._link(group_id), group_id)
         return await offsets.committed(partitions, MAX_WAIT_S)
 
     async def alter_group_offsets(
         self, group_id: str, offsets: Mapping[tuple[str, int], int | OffsetAndMetadata]
     ) -> None:
-        """Commit offsets for a group without members. Raises BrokerError UNKNOWN_MEMBER_ID if it has any."""
-        wanted = {
-            TopicPartition(*where): each if isinstance(each, OffsetAndMetadata) else OffsetAndMetadata(each)
-            for where, each in offsets.items()
+        """Commit offsets for a group without members.
+
+        Args:
+            group_id: The id of the consumer group.
+            offsets: The next offset to read, by (topic, partition).
+
+        Raises:
+            BrokerError: With UNKNOWN_MEMBER_ID, the group has members.
+        """
+        to_commit = {
+            TopicPartition(*where): offset if isinstance(offset, OffsetAndMetadata) else OffsetAndMetadata(offset)
+            for where, offset in offsets.items()
         }
-        await GroupOffsets(self._link(group_id), group_id).commit(wanted, CommitAs(), MAX_WAIT_S)
+        await GroupOffsets(self._link(group_id), group_id).commit(to_commit, CommitAs(), MAX_WAIT_S)
 
     async def delete_group_offsets(
         self, group_id: str, partitions: Sequence[tuple[str, int]]
     ) -> dict[TopicPartition, BrokerError | None]:
-        """Delete committed offsets. Each fails independently, with GROUP_SUBSCRIBED_TO_TOPIC while a member reads the
-        partition.
+        """Delete committed offsets. Each deletion succeeds or fails independently.
+
+        Args:
+            group_id: The id of the consumer group.
+            partitions: Pairs of a topic and a partition number.
+
+        Returns:
+            The error of each partition, or None. It is GROUP_SUBSCRIBED_TO_TOPIC while a member reads the partition.
         """
         request = pb.DeleteOffsetsRequest(
             group_id=group_id,
@@ -152,16 +192,24 @@ class GroupAdmin:
         reply = await self._link(group_id).call(
             lambda stub, timeout: stub.DeleteOffsets(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
         )
-        return {TopicPartition(each.topic, each.partition): refused(each) for each in reply.offsets}
+        return {TopicPartition(offset.topic, offset.partition): refused(offset) for offset in reply.offsets}
 
     async def remove_members(self, group_id: str, members: Sequence[pb.LeavingMember]) -> None:
-        """Remove members, static ones by their instance id. Raises BrokerError for the first failure."""
+        """Remove members from a group.
+
+        Args:
+            group_id: The id of the consumer group.
+            members: The members; static ones by their instance id.
+
+        Raises:
+            BrokerError: The first failure.
+        """
         request = pb.LeaveGroupRequest(group_id=group_id, members=members)
         reply = await self._link(group_id).call(
             lambda stub, timeout: stub.LeaveGroup(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
         )
-        for each in reply.members:
-            refusal = refused(each)
+        for member in reply.members:
+            refusal = refused(member)
             if refusal is not None:
                 raise refusal
 

@@ -13,63 +13,63 @@ COMMITS_EVERY_S = 5
 """The default auto.commit.interval.ms of Kafka clients. A shorter measurement may see no commit of an active member."""
 
 
-def diagnose(now: GroupFacts, earlier: GroupFacts | None = None) -> list[str]:
+def diagnose(group: GroupFacts, earlier: GroupFacts | None = None) -> list[str]:
     """Return at least one sentence. `earlier`: a previous state of the group, to measure its progress."""
-    return findings(now, earlier) or [_plain(now)]
+    return findings(group, earlier) or [_plain(group)]
 
 
-def findings(now: GroupFacts, earlier: GroupFacts | None) -> list[str]:
+def findings(group: GroupFacts, earlier: GroupFacts | None) -> list[str]:
     """Return the sentences of `diagnose`, but none for a group about which there is nothing special to say."""
     rules: list[Callable[[], Iterable[str]]] = [
-        lambda: _no_members(now),
-        lambda: _rebalancing(now),
-        lambda: _assigning(now),
-        lambda: _reconciling(now),
-        lambda: _open_transactions(now),
-        lambda: _retrying(now),
-        lambda: _gone_topics(now),
-        lambda: _leaderless(now),
-        lambda: _beyond_end(now),
-        lambda: _before_start(now),
-        lambda: _unread(now),
-        lambda: _never_committed(now),
-        lambda: progress_findings(now, earlier),
-        lambda: _idle_members(now),
-        lambda: _at_the_end(now),
+        lambda: _no_members(group),
+        lambda: _rebalancing(group),
+        lambda: _assigning(group),
+        lambda: _reconciling(group),
+        lambda: _open_transactions(group),
+        lambda: _retrying(group),
+        lambda: _gone_topics(group),
+        lambda: _leaderless(group),
+        lambda: _beyond_end(group),
+        lambda: _before_start(group),
+        lambda: _unread(group),
+        lambda: _never_committed(group),
+        lambda: progress_findings(group, earlier),
+        lambda: _idle_members(group),
+        lambda: _at_the_end(group),
     ]
     return [sentence for rule in rules for sentence in rule()]
 
 
-def _no_members(now: GroupFacts) -> Iterable[str]:
-    if now.members or now.state not in ("Empty", "Dead"):
+def _no_members(group: GroupFacts) -> Iterable[str]:
+    if group.members or group.state not in ("Empty", "Dead"):
         return
-    since = _state_age(now)
-    if not any(each.committed >= 0 for each in now.partitions):
+    since = _state_age(group)
+    if not any(partition.committed >= 0 for partition in group.partitions):
         yield f"The group has no members{since} and no committed offsets."
-    elif now.lag:
+    elif group.lag:
         yield (
-            f"The group has no members{since}, and its lag is {_records(now.lag)}. Start a consumer with "
-            f"group id {now.group_id}."
+            f"The group has no members{since}, and its lag is {_records(group.lag)}. Start a consumer with "
+            f"group id {group.group_id}."
         )
-    elif now.known_lag is None:
+    elif group.known_lag is None:
         yield f"The group has no members{since}, and its lag is unknown."
     else:
         yield f"The group has no members{since}, and no lag."
 
 
-def _rebalancing(now: GroupFacts) -> Iterable[str]:
-    if now.state not in REBALANCING:
+def _rebalancing(group: GroupFacts) -> Iterable[str]:
+    if group.state not in REBALANCING:
         return
-    since, alone = _state_age(now), len(now.members) == 1
-    if now.state == "CompletingRebalance":
+    since, alone = _state_age(group), len(group.members) == 1
+    if group.state == "CompletingRebalance":
         joined = (
             "its only member has joined and must send the assignment"
             if alone
-            else f"all {_members(len(now.members))} have joined and wait for the group leader's assignment"
+            else f"all {_members(len(group.members))} have joined and wait for the group leader's assignment"
         )
         yield f"The group is rebalancing{since}: {joined}."
     else:
-        awaited = "its only member" if alone else f"every one of {_members(len(now.members))}"
+        awaited = "its only member" if alone else f"every one of {_members(len(group.members))}"
         yield (
             f"The group is rebalancing{since}: it waits for {awaited} to rejoin. One that does not poll blocks the "
             f"others until its max.poll.interval.ms is over; one that died, until its "
@@ -77,33 +77,33 @@ def _rebalancing(now: GroupFacts) -> Iterable[str]:
         )
 
 
-def _assigning(now: GroupFacts) -> Iterable[str]:
-    if now.state == "Assigning":
+def _assigning(group: GroupFacts) -> Iterable[str]:
+    if group.state == "Assigning":
         yield (
-            f"The group epoch is {now.epoch}, the assignment epoch {now.assignment_epoch}: the next heartbeat "
+            f"The group epoch is {group.epoch}, the assignment epoch {group.assignment_epoch}: the next heartbeat "
             f"of a member updates the assignment."
         )
 
 
-def _reconciling(now: GroupFacts) -> Iterable[str]:
-    if now.state != "Reconciling":
+def _reconciling(group: GroupFacts) -> Iterable[str]:
+    if group.state != "Reconciling":
         return
-    holding = [(each, sorted(set(each.partitions) - set(each.target or ()))) for each in now.members]
+    holding = [(member, sorted(set(member.partitions) - set(member.target or ()))) for member in group.members]
     for member, extra in holding:
         if extra:
             yield (
                 f"Member {member.instance_id or member.member_id} at {member.host.lstrip('/')} must revoke "
-                f"{_listed([_name(each) for each in extra])} before others get them."
+                f"{_listed([_name(partition) for partition in extra])} before others get them."
             )
-    behind = [each for each in now.members if each.epoch < now.assignment_epoch]
+    behind = [member for member in group.members if member.epoch < group.assignment_epoch]
     if behind and not any(extra for _, extra in holding):
-        names = _listed([each.instance_id or each.member_id for each in behind])
-        yield f"{names} {_has_or_have(behind)} not received epoch {now.assignment_epoch} yet."
+        names = _listed([member.instance_id or member.member_id for member in behind])
+        yield f"{names} {_has_or_have(behind)} not received epoch {group.assignment_epoch} yet."
 
 
-def _open_transactions(now: GroupFacts) -> Iterable[str]:
+def _open_transactions(group: GroupFacts) -> Iterable[str]:
     waiting: dict[object, tuple[TransactionFacts, list[PartitionFacts]]] = {}
-    for position in now.partitions:
+    for position in group.partitions:
         if (transaction := position.waits_for) is not None:
             key = transaction.transactional_id or transaction, transaction.topic == position.where.topic
             waiting.setdefault(key, (transaction, []))[1].append(position)
@@ -140,25 +140,25 @@ def _transaction_text(transaction: TransactionFacts) -> str:
     )
 
 
-def _retrying(now: GroupFacts) -> Iterable[str]:
-    waiting, due_ms, is_outage = now.retries
+def _retrying(group: GroupFacts) -> Iterable[str]:
+    waiting, due_ms, is_outage = group.retries
     if not waiting:
         return
-    when = f", the next in {_span(due_ms - now.now_ms)}" if due_ms > now.now_ms else ""
+    when = f", the next in {_span(due_ms - group.now_ms)}" if due_ms > group.now_ms else ""
     yield (
         f"{_records(waiting)} {'is' if waiting == 1 else 'are'} waiting for a retry{when}: "
-        f"`ottla retries list {now.group_id}` says why."
+        f"`ottla retries list {group.group_id}` says why."
     )
     if is_outage:
         yield "Its handlers fail for many keys. This is treated as an outage: they pause, and attempts do not count."
 
 
-def _gone_topics(now: GroupFacts) -> Iterable[str]:
-    topics = sorted({each.where.topic for each in now.partitions if not each.exists})
+def _gone_topics(group: GroupFacts) -> Iterable[str]:
+    topics = sorted({partition.where.topic for partition in group.partitions if not partition.exists})
     if topics:
         yield (
             f"{_listed(topics)} {_is_or_are(topics)} deleted, but offsets remain: "
-            f"`ottla groups delete-offsets {now.group_id} {_options(topics)}` deletes them."
+            f"`ottla groups delete-offsets {group.group_id} {_options(topics)}` deletes them."
         )
 
 
@@ -166,163 +166,170 @@ def _options(topics: Sequence[str]) -> str:
     return " ".join(f"--topic {topic}" for topic in topics)
 
 
-def _leaderless(now: GroupFacts) -> Iterable[str]:
-    found = [each for each in now.partitions if each.exists and each.leader < 0]
-    if found:
+def _leaderless(group: GroupFacts) -> Iterable[str]:
+    leaderless = [partition for partition in group.partitions if partition.exists and partition.leader < 0]
+    if leaderless:
         yield (
-            f"{_named(found)} {_has_or_have(found)} no leader and cannot be read: "
+            f"{_named(leaderless)} {_has_or_have(leaderless)} no leader and cannot be read: "
             "see `ottla topics describe --unavailable`."
         )
 
 
-def _beyond_end(now: GroupFacts) -> Iterable[str]:
-    found = [each for each in now.partitions if 0 <= each.end < each.committed]
-    topics = sorted({each.where.topic for each in found})
-    if found:
+def _beyond_end(group: GroupFacts) -> Iterable[str]:
+    beyond = [partition for partition in group.partitions if 0 <= partition.end < partition.committed]
+    topics = sorted({partition.where.topic for partition in beyond})
+    if beyond:
         yield (
-            f"{_named(found)}: the committed offset {found[0].committed} is beyond the end {found[0].end}. The topic "
-            f"was recreated or records were lost. Consumers continue by their auto.offset.reset or, if all were "
-            f"stopped, after `ottla groups reset-offsets {now.group_id} {_options(topics)} --to-earliest --execute`."
+            f"{_named(beyond)}: the committed offset {beyond[0].committed} is beyond the end {beyond[0].end}. The "
+            f"topic was recreated or records were lost. Consumers continue by their auto.offset.reset or, if all were "
+            f"stopped, after `ottla groups reset-offsets {group.group_id} {_options(topics)} --to-earliest --execute`."
         )
 
 
-def _before_start(now: GroupFacts) -> Iterable[str]:
-    found = [each for each in now.partitions if 0 <= each.committed < each.start]
-    if found:
-        lost = sum(each.start - each.committed for each in found)
+def _before_start(group: GroupFacts) -> Iterable[str]:
+    expired = [partition for partition in group.partitions if 0 <= partition.committed < partition.start]
+    if expired:
+        lost = sum(partition.start - partition.committed for partition in expired)
         yield (
-            f"{_named(found)}: the committed offset {found[0].committed} is before the start {found[0].start}: "
+            f"{_named(expired)}: the committed offset {expired[0].committed} is before the start {expired[0].start}: "
             f"retention has deleted {_records(lost)} before they were read. Consumers use their auto.offset.reset."
         )
 
 
-def _unread(now: GroupFacts) -> Iterable[str]:
-    if now.state != "Stable":
+def _unread(group: GroupFacts) -> Iterable[str]:
+    if group.state != "Stable":
         return
-    found = [each for each in now.partitions if each.member is None and each.exists and each.lag]
-    if found:
-        waiting = _records(sum(each.lag or 0 for each in found))
+    unread = [
+        partition for partition in group.partitions if partition.member is None and partition.exists and partition.lag
+    ]
+    if unread:
+        waiting = _records(sum(partition.lag or 0 for partition in unread))
         yield (
-            f"No member reads {_named(found)}, where {waiting} wait: the group has "
+            f"No member reads {_named(unread)}, where {waiting} wait: the group has "
             f"committed offsets there, but is no longer subscribed."
         )
 
 
-def _never_committed(now: GroupFacts) -> Iterable[str]:
-    if now.state != "Stable":
+def _never_committed(group: GroupFacts) -> Iterable[str]:
+    if group.state != "Stable":
         return
-    found = [
-        each
-        for each in now.partitions
-        if each.member is not None
-        and each.committed < 0
-        and each.end > max(each.start, each.next_record, 0)
-        and each.waits_for is None
+    uncommitted = [
+        partition
+        for partition in group.partitions
+        if partition.member is not None
+        and partition.committed < 0
+        and partition.end > max(partition.start, partition.next_record, 0)
+        and partition.waits_for is None
     ]
-    if found:
+    if uncommitted:
         yield (
-            f"{_named(found)} {_has_or_have(found)} a member and records, but no committed offset: the members do "
-            f"not commit (check enable.auto.commit), are paused, or are still processing their first record."
+            f"{_named(uncommitted)} {_has_or_have(uncommitted)} a member and records, but no committed offset: the "
+            f"members do not commit (check enable.auto.commit), are paused, or are still processing their first record."
         )
 
 
-def progress_findings(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
+def progress_findings(group: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
     """Yield those sentences of `findings` that say how fast the group commits, or that it does not."""
-    if now.state != "Stable" or not any(each.lag and each.waits_for is None for each in now.partitions):
+    if group.state != "Stable" or not any(
+        partition.lag and partition.waits_for is None for partition in group.partitions
+    ):
         return
-    stuck = [each for each in now.partitions if each.member is not None and each.lag and each.waits_for is None]
-    if earlier is not None and now.now_ms > earlier.now_ms:
-        before = {each.where: each.committed for each in earlier.partitions}
-        stuck = [each for each in stuck if before.get(each.where) == each.committed]
-    old = [each for each in stuck if 0 <= each.committed_ms <= now.now_ms - OLD_COMMIT_MS]
-    if earlier is not None and now.now_ms > earlier.now_ms:
-        yield from _rates(now, earlier, is_explained=bool(old))
+    stuck = [
+        partition
+        for partition in group.partitions
+        if partition.member is not None and partition.lag and partition.waits_for is None
+    ]
+    if earlier is not None and group.now_ms > earlier.now_ms:
+        before = {partition.where: partition.committed for partition in earlier.partitions}
+        stuck = [partition for partition in stuck if before.get(partition.where) == partition.committed]
+    old = [partition for partition in stuck if 0 <= partition.committed_ms <= group.now_ms - OLD_COMMIT_MS]
+    if earlier is not None and group.now_ms > earlier.now_ms:
+        yield from _rates(group, earlier, is_explained=bool(old))
     if old:
-        worst = min(old, key=lambda each: each.committed_ms)
+        worst = min(old, key=lambda partition: partition.committed_ms)
         where = f" of {_name(worst.where)}" if len(old) > 1 else ""
         yield (
-            f"{_named(old)}: the last commit is {_span(now.now_ms - worst.committed_ms)} old although records wait: "
+            f"{_named(old)}: the last commit is {_span(group.now_ms - worst.committed_ms)} old although records wait: "
             f"{_member_text(worst)} is stuck at offset {worst.committed}{where}, paused, or slow."
         )
 
 
-def _rates(now: GroupFacts, earlier: GroupFacts, *, is_explained: bool) -> Iterable[str]:
+def _rates(group: GroupFacts, earlier: GroupFacts, *, is_explained: bool) -> Iterable[str]:
     """is_explained: another sentence already explains why nothing is committed."""
-    seconds = (now.now_ms - earlier.now_ms) / 1000
-    before = {each.where: each for each in earlier.partitions}
+    seconds = (group.now_ms - earlier.now_ms) / 1000
+    before = {partition.where: partition for partition in earlier.partitions}
     pairs = [
-        (before[each.where], each)
-        for each in now.partitions
-        if each.where in before and each.lag is not None and before[each.where].lag is not None
+        (before[partition.where], partition)
+        for partition in group.partitions
+        if partition.where in before and partition.lag is not None and before[partition.where].lag is not None
     ]
     read = sum(max(new.committed - old.committed, 0) for old, new in pairs)
-    came = sum(max(new.end - old.end, 0) for old, new in pairs)
+    arrived = sum(max(new.end - old.end, 0) for old, new in pairs)
     if read == 0:
         if pairs and not is_explained:
-            yield _unmoved(now, seconds, came / seconds)
-    elif came > read:
+            yield _unmoved(group, seconds, arrived / seconds)
+    elif arrived > read:
         yield (
-            f"The lag of {_records(now.lag)} grows: {came / seconds:.0f} records per second arrive, "
+            f"The lag of {_records(group.lag)} grows: {arrived / seconds:.0f} records per second arrive, "
             f"{read / seconds:.0f} are committed. You can add members up to the number of "
-            f"partitions ({len(now.partitions)})."
+            f"partitions ({len(group.partitions)})."
         )
-    elif read > came:
-        left_s = now.lag / ((read - came) / seconds)
+    elif read > arrived:
+        left_s = group.lag / ((read - arrived) / seconds)
         yield (
-            f"The group is catching up: the lag is {_records(now.lag)}, {read / seconds:.0f} per second are committed, "
-            f"{came / seconds:.0f} arrive; about {_span(int(left_s * 1000))} left."
+            f"The group is catching up: the lag is {_records(group.lag)}, {read / seconds:.0f} per second are "
+            f"committed, {arrived / seconds:.0f} arrive; about {_span(int(left_s * 1000))} left."
         )
 
 
-def _unmoved(now: GroupFacts, seconds: float, came: float) -> str:
+def _unmoved(group: GroupFacts, seconds: float, arrived: float) -> str:
     """Explain why nothing was committed between two measurements."""
-    found = f"{_waits(now)}, {came:.0f} per second arrive, and nothing was committed within {seconds:.0f} s"
+    observation = f"{_waits(group)}, {arrived:.0f} per second arrive, and nothing was committed within {seconds:.0f} s"
     why = "processing their records, paused, or do not commit"
     if seconds > COMMITS_EVERY_S:
-        return f"{found}: the members are {why}."
+        return f"{observation}: the members are {why}."
     return (
-        f"{found}, but members commit only every {COMMITS_EVERY_S} s by default. If --sample-s "
+        f"{observation}, but members commit only every {COMMITS_EVERY_S} s by default. If --sample-s "
         f"{2 * COMMITS_EVERY_S} shows no commit either, the members are {why}."
     )
 
 
-def _idle_members(now: GroupFacts) -> Iterable[str]:
-    idle = [each for each in now.members if not each.partitions]
-    if now.state == "Stable" and idle and now.partitions:
-        read = sum(each.member is not None for each in now.partitions)
-        names = _listed([each.instance_id or each.member_id for each in idle])
+def _idle_members(group: GroupFacts) -> Iterable[str]:
+    idle = [member for member in group.members if not member.partitions]
+    if group.state == "Stable" and idle and group.partitions:
+        read = sum(partition.member is not None for partition in group.partitions)
+        names = _listed([member.instance_id or member.member_id for member in idle])
         yield (
-            f"{names} {_has_or_have(idle)} no partition: {_members(len(now.members))} share {read}. "
+            f"{names} {_has_or_have(idle)} no partition: {_members(len(group.members))} share {read}. "
             "Add partitions or remove members."
         )
 
 
-def _at_the_end(now: GroupFacts) -> Iterable[str]:
-    known = [each for each in now.partitions if each.lag is not None]
-    if now.state == "Stable" and known and len(known) == len(now.partitions) and not now.lag:
+def _at_the_end(group: GroupFacts) -> Iterable[str]:
+    known = [partition for partition in group.partitions if partition.lag is not None]
+    if group.state == "Stable" and known and len(known) == len(group.partitions) and not group.lag:
         yield "The group has no lag."
 
 
-def _waits(now: GroupFacts) -> str:
-    count = sum(bool(each.lag) for each in now.partitions)
-    verb, places = "waits" if now.lag == 1 else "wait", "partition" if count == 1 else "partitions"
-    return f"{_records(now.lag)} {verb} in {count} {places}"
+def _waits(group: GroupFacts) -> str:
+    count = sum(bool(partition.lag) for partition in group.partitions)
+    verb, places = "waits" if group.lag == 1 else "wait", "partition" if count == 1 else "partitions"
+    return f"{_records(group.lag)} {verb} in {count} {places}"
 
 
-def _plain(now: GroupFacts) -> str:
-    if now.state != "Stable":
-        return f"The group is {now.state}."
-    if not now.partitions:
-        return (
-            f"{_members(len(now.members))}, but no partition: the subscribed topics do not exist or have no partitions."
-        )
-    return f"The group reads: {_waits(now)}."
+def _plain(group: GroupFacts) -> str:
+    if group.state != "Stable":
+        return f"The group is {group.state}."
+    if not group.partitions:
+        members = _members(len(group.members))
+        return f"{members}, but no partition: the subscribed topics do not exist or have no partitions."
+    return f"The group reads: {_waits(group)}."
 
 
-def _state_age(now: GroupFacts) -> str:
-    if now.since_ms < 0 or now.now_ms < now.since_ms:
+def _state_age(group: GroupFacts) -> str:
+    if group.since_ms < 0 or group.now_ms < group.since_ms:
         return ""
-    return f" (for {_span(now.now_ms - now.since_ms)})"
+    return f" (for {_span(group.now_ms - group.since_ms)})"
 
 
 def _span(milliseconds: int) -> str:
@@ -333,14 +340,14 @@ def _span(milliseconds: int) -> str:
     return f"{seconds} s"
 
 
-def _member_text(each: PartitionFacts) -> str:
-    assert each.member is not None
-    member = each.member
+def _member_text(partition: PartitionFacts) -> str:
+    assert partition.member is not None
+    member = partition.member
     return f"member {member.instance_id or member.member_id} at {member.host.lstrip('/')}"
 
 
-def _named(found: Sequence[PartitionFacts]) -> str:
-    return _listed([_name(each.where) for each in found])
+def _named(partitions: Sequence[PartitionFacts]) -> str:
+    return _listed([_name(partition.where) for partition in partitions])
 
 
 def _name(where: TopicPartition) -> str:
@@ -361,9 +368,9 @@ def _members(count: int) -> str:
     return f"{count} member" if count == 1 else f"{count} members"
 
 
-def _has_or_have(found: Sequence[object]) -> str:
-    return "has" if len(found) == 1 else "have"
+def _has_or_have(subjects: Sequence[object]) -> str:
+    return "has" if len(subjects) == 1 else "have"
 
 
-def _is_or_are(found: Sequence[object]) -> str:
-    return "is" if len(found) == 1 else "are"
+def _is_or_are(subjects: Sequence[object]) -> str:
+    return "is" if len(subjects) == 1 else "are"

@@ -7,19 +7,20 @@ from ottla.retries.core.retry_summary import RetrySummary, total
 
 
 class MemberFacts(NamedTuple):
-    """A member. instance_id "": a dynamic one. protocol: "classic" or "consumer".
-
-    epoch, target (the target assignment): only for members of KIP-848 groups, otherwise -1 and None.
-    """
+    """A member of a group, as its coordinator describes it."""
 
     member_id: str
     instance_id: str
+    """It is "" for a dynamic member."""
     client_id: str
     host: str
     partitions: tuple[TopicPartition, ...]
     protocol: str = "classic"
+    """Either "classic" or "consumer"."""
     epoch: int = -1
+    """The member epoch in a KIP-848 group, otherwise -1."""
     target: tuple[TopicPartition, ...] | None = None
+    """The target assignment in a KIP-848 group, otherwise None."""
 
 
 class TransactionFacts(NamedTuple):
@@ -35,26 +36,25 @@ class TransactionFacts(NamedTuple):
 
 
 class PartitionFacts(NamedTuple):
-    """A partition that the group reads or has read.
-
-    committed, committed_ms (milliseconds since the epoch), start, end: -1 if missing or unknown. end is the offset of
-    the next record. leader -1: none at the moment. exists: False if the topic was deleted. next_record: the offset
-    after the markers and aborted records that follow `committed`, or -1. waits_for: the transaction that begins there,
-    or that has the group's next offset.
-    """
+    """A partition that the group reads or has read. A number that is missing or unknown is -1."""
 
     where: TopicPartition
     committed: int
     committed_ms: int
+    """The time of the commit, since the epoch."""
     start: int
     end: int
+    """The offset of the next record."""
     leader: int
     exists: bool = True
+    """False if the topic was deleted."""
     member: MemberFacts | None = None
     leader_epoch: int = -1
     retries: RetrySummary = RetrySummary()
     next_record: int = -1
+    """The offset after the markers and aborted records that follow `committed`."""
     waits_for: TransactionFacts | None = None
+    """The transaction that begins at `next_record`, or that has the group's next offset."""
 
     @property
     def lag(self) -> int | None:
@@ -65,22 +65,23 @@ class PartitionFacts(NamedTuple):
 
 
 class GroupFacts(NamedTuple):
-    """The state of a group at one time. state: Kafka's name. since_ms, now_ms: milliseconds since the epoch.
-
-    epoch, assignment_epoch: only for KIP-848 groups, otherwise -1.
-    """
+    """The state of a group at one time. Times are milliseconds since the epoch."""
 
     group_id: str
     state: str
+    """Kafka's name of the state."""
     kind: str
     assignor: str
     coordinator: int
     members: tuple[MemberFacts, ...]
     partitions: tuple[PartitionFacts, ...]
     since_ms: int
+    """When the group entered this state."""
     now_ms: int
     epoch: int = -1
+    """The group epoch of a KIP-848 group, otherwise -1."""
     assignment_epoch: int = -1
+    """The epoch of a KIP-848 group's target assignment, otherwise -1."""
 
     @property
     def is_consumer(self) -> bool:
@@ -90,18 +91,20 @@ class GroupFacts(NamedTuple):
     @property
     def retries(self) -> RetrySummary:
         """Return what waits for a retry in all partitions. It is not part of the lag."""
-        return total(each.retries for each in self.partitions)
+        return total(partition.retries for partition in self.partitions)
 
     @property
     def lag(self) -> int:
         """Return the total lag of all partitions where it is known."""
-        return sum(each.lag or 0 for each in self.partitions)
+        return sum(partition.lag or 0 for partition in self.partitions)
 
     @property
     def known_lag(self) -> int | None:
         """Return `lag`, or None instead of 0 if the group has no offsets or may be behind in some partition."""
-        is_known = any(each.lag is not None for each in self.partitions) and all(
-            each.lag is not None or not each.exists or 0 <= each.end <= max(each.start, each.next_record)
-            for each in self.partitions
+        is_known = any(partition.lag is not None for partition in self.partitions) and all(
+            partition.lag is not None
+            or not partition.exists
+            or 0 <= partition.end <= max(partition.start, partition.next_record)
+            for partition in self.partitions
         )
         return self.lag if self.lag or is_known else None

@@ -18,7 +18,7 @@ MAX_WAIT_S = 1.0
 """How long a heartbeat is retried. After that a new one is built from the current state."""
 LEAVE_MAX_WAIT_S = 2.0
 RETRY_PAUSE_S = 0.1
-SOONEST_S = 0.005
+MIN_HEARTBEAT_INTERVAL_S = 0.005
 """The minimum time between two heartbeats."""
 
 _FENCED = (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -45,19 +45,19 @@ class GroupMembership:
         self.polling = False
         self.polled_s = 0.0
         self._pause_s = 0.0
-        self._beat_now = asyncio.Event()
+        self._heartbeat_due = asyncio.Event()
         self._is_confirmed = asyncio.Event()
         self._answered = asyncio.Event()
-        self._one_call = asyncio.Lock()
+        self._request_lock = asyncio.Lock()
 
     def join(self) -> None:
         """Join the group in the background."""
         self.state.join(str(UUID(int=self._rng.getrandbits(128), version=4)))
-        self._beat_now.set()
+        self._heartbeat_due.set()
 
     def beat_now(self) -> None:
         """Send the next heartbeat at once."""
-        self._beat_now.set()
+        self._heartbeat_due.set()
 
     def take_refusal(self) -> BrokerError | None:
         """Return the error that the next poll must raise, if any.
@@ -76,10 +76,10 @@ class GroupMembership:
         while True:
             try:
                 async with asyncio.timeout(self._pause_s if self.state.member_id else None):
-                    await self._beat_now.wait()
+                    await self._heartbeat_due.wait()
             except TimeoutError:
                 pass
-            self._beat_now.clear()
+            self._heartbeat_due.clear()
             idle_s = 0.0 if self.polling else loop.time() - self.polled_s
             if not self.state.member_id:
                 continue
@@ -90,17 +90,17 @@ class GroupMembership:
                 )
                 await self.leave()
             else:
-                await self._beat()
-                await asyncio.sleep(SOONEST_S)
+                await self._send_heartbeat()
+                await asyncio.sleep(MIN_HEARTBEAT_INTERVAL_S)
 
-    async def _beat(self) -> None:
+    async def _send_heartbeat(self) -> None:
         state = self.state
-        async with self._one_call:
+        async with self._request_lock:
             request = state.request()
             if not request.member_id:
                 return
             try:
-                answer = await self._link.call(
+                response = await self._link.call(
                     lambda stub, timeout: stub.ConsumerGroupHeartbeat(request, timeout=timeout),
                     refused,
                     timeout_s=ATTEMPT_S,
@@ -111,13 +111,13 @@ class GroupMembership:
                 self._pause_s = RETRY_PAUSE_S
                 self._refused(request, error)
             else:
-                state.answered(request, answer)
+                state.answered(request, response)
                 self.last_request = state.request()
                 self.confirmed_s = time.perf_counter()
-                self._pause_s = answer.heartbeat_interval_ms / 1000
+                self._pause_s = response.heartbeat_interval_ms / 1000
                 self._is_confirmed.set()
         if state.needs_heartbeat:
-            self._beat_now.set()
+            self._heartbeat_due.set()
         if state.has_change or self.refusal is not None:
             self._wake()
         self._answered.set()
@@ -146,7 +146,7 @@ class GroupMembership:
         try:
             async with asyncio.timeout(max_wait_s):
                 while (state.member_id, state.epoch) == (member_id, epoch):
-                    self._beat_now.set()
+                    self._heartbeat_due.set()
                     await self._answered.wait()
         except TimeoutError:
             return False
@@ -161,9 +161,9 @@ class GroupMembership:
         while True:
             await self._is_confirmed.wait()
             if self.state.member_id:
-                await self._link.watch_member(self.state.member_id, self._beat_now.set)
+                await self._link.watch_member(self.state.member_id, self._heartbeat_due.set)
             self._is_confirmed.clear()
-            self._beat_now.set()
+            self._heartbeat_due.set()
 
     async def leave(self) -> None:
         """Leave the group, so that other members get the partitions at once."""
@@ -171,7 +171,7 @@ class GroupMembership:
         if request is None:
             return
         try:
-            async with asyncio.timeout(LEAVE_MAX_WAIT_S), self._one_call:
+            async with asyncio.timeout(LEAVE_MAX_WAIT_S), self._request_lock:
                 # Wait for a heartbeat that is in flight: it must not arrive after the request to leave.
                 await self._link.call(
                     lambda stub, timeout: stub.ConsumerGroupHeartbeat(request, timeout=timeout),

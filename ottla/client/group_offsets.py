@@ -15,9 +15,10 @@ COMMIT_ATTEMPT_S = 6.0
 
 
 class CommitAs(NamedTuple):
-    """The committing member. epoch -1: a commit without membership."""
+    """The member that commits offsets."""
 
     epoch: int = -1
+    """It is -1 for a commit without membership."""
     member_id: str = ""
     instance_id: str | None = None
 
@@ -28,16 +29,16 @@ class GroupOffsets:
     def __init__(self, link: CoordinatorLink, group_id: str) -> None:
         self._link = link
         self._group_id = group_id
-        self._one = asyncio.Lock()
-        self._begun = 0
-        self._done = 0
+        self._commit_lock = asyncio.Lock()
+        self._last_number = 0
+        self._last_committed_number = 0
 
     def next_commit_number(self) -> int:
         """Return a sequence number for a commit of the current offsets. Commits with lower numbers are then no longer
         sent.
         """
-        self._begun += 1
-        return self._begun
+        self._last_number += 1
+        return self._last_number
 
     async def commit(
         self,
@@ -47,10 +48,18 @@ class GroupOffsets:
         number: int = 0,
         producer: common_pb2.TransactionalProducer | None = None,
     ) -> bool:
-        """Commit offsets durably. `number`: from `next_commit_number`. Returns False, without a commit, if a later
-        number was already committed. `producer`: adds the offsets to its transaction instead.
+        """Commit offsets durably.
 
-        Raises BrokerError for the first failure, NoBrokerError.
+        Args:
+            number: The result of `next_commit_number`; by default a new one.
+            producer: The offsets become part of its transaction.
+
+        Returns:
+            False, without a commit, if a later number was already committed.
+
+        Raises:
+            BrokerError: The first failure.
+            NoBrokerError: The group has no coordinator for `max_wait_s`.
         """
         number = number or self.next_commit_number()
         request = pb.CommitOffsetsRequest(
@@ -63,15 +72,15 @@ class GroupOffsets:
                 pb.OffsetToCommit(
                     topic=where.topic,
                     partition=where.partition,
-                    offset=each.offset,
-                    leader_epoch=each.leader_epoch if each.leader_epoch >= 0 else None,
-                    metadata=each.metadata,
+                    offset=offset.offset,
+                    leader_epoch=offset.leader_epoch if offset.leader_epoch >= 0 else None,
+                    metadata=offset.metadata,
                 )
-                for where, each in offsets.items()
+                for where, offset in offsets.items()
             ],
         )
-        async with self._one:
-            if self._done > number:
+        async with self._commit_lock:
+            if self._last_committed_number > number:
                 return False
             await self._link.call(
                 lambda stub, timeout: stub.CommitOffsets(request, timeout=timeout),
@@ -79,7 +88,7 @@ class GroupOffsets:
                 timeout_s=COMMIT_ATTEMPT_S,
                 max_wait_s=max_wait_s,
             )
-            self._done = number
+            self._last_committed_number = number
             return True
 
     async def committed(
@@ -100,17 +109,17 @@ class GroupOffsets:
             lambda stub, timeout: stub.FetchOffsets(request, timeout=timeout), refused, max_wait_s=max_wait_s
         )
         return {
-            TopicPartition(each.topic, each.partition): OffsetAndMetadata(
-                each.offset, each.metadata, each.leader_epoch, each.commit_timestamp_ms
+            TopicPartition(offset.topic, offset.partition): OffsetAndMetadata(
+                offset.offset, offset.metadata, offset.leader_epoch, offset.commit_timestamp_ms
             )
-            if each.offset >= 0
+            if offset.offset >= 0
             else None
-            for each in reply.offsets
+            for offset in reply.offsets
         }
 
 
 def _first_refusal(reply: pb.CommitOffsetsResponse) -> BrokerError | None:
-    for each in reply.offsets:
-        if each.HasField("error"):
-            return BrokerError(each.error)
+    for offset in reply.offsets:
+        if offset.HasField("error"):
+            return BrokerError(offset.error)
     return None

@@ -38,14 +38,25 @@ class RebalanceListener(Protocol):
     """
 
     def on_assigned(self, partitions: Sequence[TopicPartition], /) -> Awaitable[None] | None:
-        """Handle new partitions, before their first record is returned. `seek` and `pause` are allowed."""
+        """Handle new partitions, before their first record is returned. `seek` and `pause` are allowed.
+
+        Args:
+            partitions: The partitions that were added.
+        """
 
     def on_revoked(self, partitions: Sequence[TopicPartition], /) -> Awaitable[None] | None:
-        """Handle revoked partitions. Other members get them afterwards."""
+        """Handle revoked partitions. Other members get them afterwards.
+
+        Args:
+            partitions: The partitions that are taken away.
+        """
 
     def on_lost(self, partitions: Sequence[TopicPartition], /) -> Awaitable[None] | None:
         """Handle partitions that other members may have already, because the membership was lost. Without this method
         `on_revoked` is called.
+
+        Args:
+            partitions: All partitions that the consumer had.
         """
 
     async def drain(self, partition: TopicPartition, /) -> None:
@@ -53,6 +64,9 @@ class RebalanceListener(Protocol):
 
         If a listener has this method, it is called once for each partition, instead of `on_revoked`. Polls continue
         meanwhile and return the records of other partitions.
+
+        Args:
+            partition: The partition that is taken away.
         """
 
 
@@ -83,7 +97,7 @@ class GroupSession:
         self._listener: Any = None
         self._subscribed = False
         self._draining: dict[TopicPartition, asyncio.Task[None]] = {}
-        self._look_now = asyncio.Event()
+        self._subscription_changed = asyncio.Event()
 
     @property
     def subscribed(self) -> bool:
@@ -95,29 +109,29 @@ class GroupSession:
         """Return the subscribed topics. For a pattern, these are the topics that match it."""
         return self.membership.state.topics
 
-    async def subscribe(self, wanted: Sequence[str] | re.Pattern[str], listener: object | None) -> None:
+    async def subscribe(self, subscription: Sequence[str] | re.Pattern[str], listener: object | None) -> None:
         """Subscribe to topics, or to a pattern that must match whole names. A new member joins with the next poll."""
         self._listener = listener
-        self._pattern = wanted if isinstance(wanted, re.Pattern) else None
-        topics = await self._matching(wanted) if isinstance(wanted, re.Pattern) else wanted
+        self._pattern = subscription if isinstance(subscription, re.Pattern) else None
+        topics = await self._matching(subscription) if isinstance(subscription, re.Pattern) else subscription
         self.membership.state.subscribe(topics)
         self._subscribed = True
         self.membership.refusal = None
-        self._look_now.set()
+        self._subscription_changed.set()
         self.membership.beat_now()
         self._reader.arrived.set()
 
     async def unsubscribe(self) -> None:
         """Leave the group. With auto commit, commit the positions first."""
-        await self._give_up(commit=True)
+        await self._leave_group(commit=True)
         self._subscribed, self._pattern = False, None
         self.membership.state.subscribe(())
 
     async def close_session(self, *, commit: bool) -> None:
         """Leave the group. Without `commit`, the next member reads the records of the last poll again."""
-        await self._give_up(commit=commit)
+        await self._leave_group(commit=commit)
 
-    async def _give_up(self, *, commit: bool) -> None:
+    async def _leave_group(self, *, commit: bool) -> None:
         if commit:
             await self._auto_commit(CLOSE_MAX_WAIT_S)
         state = self.membership.state
@@ -203,6 +217,7 @@ class GroupSession:
         for where in gone:
             if where not in self._draining:
                 self._reader.pause(where)
+                # No task group: the listener's error must not end the consumer. `_drained` gives it to `poll`.
                 task = self._draining[where] = asyncio.get_running_loop().create_task(self._listener.drain(where))
                 task.add_done_callback(partial(self._drained, where))
 
@@ -236,8 +251,8 @@ class GroupSession:
         new = state.take_partitions()
         if new is None:
             return
-        for each in new:
-            self._sent_offsets.pop(each, None)
+        for partition in new:
+            self._sent_offsets.pop(partition, None)
         self._reader.assign(sorted(state.owned), "committed")
         await self._call_listener("on_assigned", new)
 
@@ -327,7 +342,11 @@ class GroupSession:
                     raise
 
     def _uncommitted(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        return {where: each for where, each in self.positions().items() if self._sent_offsets.get(where) != each.offset}
+        return {
+            where: offset
+            for where, offset in self.positions().items()
+            if self._sent_offsets.get(where) != offset.offset
+        }
 
     @property
     def _may_commit(self) -> bool:
@@ -361,20 +380,20 @@ class GroupSession:
             pause_s = self._max_age_s if self.topics else min(self._max_age_s, NEW_TOPIC_S)
             try:
                 async with asyncio.timeout(pause_s if self._pattern is not None else None):
-                    await self._look_now.wait()
+                    await self._subscription_changed.wait()
             except TimeoutError:
                 pass
-            self._look_now.clear()
+            self._subscription_changed.clear()
             pattern = self._pattern
             if pattern is None:
                 continue
             try:
-                found = await self._matching(pattern)
+                matching = await self._matching(pattern)
             except (ClientError, grpc.aio.AioRpcError) as error:
                 self.membership.last_error = error
                 continue
-            if pattern is self._pattern and found != self.topics:
-                self.membership.state.subscribe(found)
+            if pattern is self._pattern and matching != self.topics:
+                self.membership.state.subscribe(matching)
                 self.membership.beat_now()
 
     async def _matching(self, pattern: re.Pattern[str]) -> tuple[str, ...]:

@@ -23,57 +23,61 @@ PENDING_MS = 5000
 async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
     """Return the state of a group. now_ms: since the epoch. Raises BrokerError GROUP_ID_NOT_FOUND, NoBrokerError."""
     described = await admin.describe_group(group_id)
-    members = tuple(_member(described, each) for each in described.members)
+    members = tuple(_member(described, member) for member in described.members)
     committed = await admin.group_offsets(group_id)
     readers = {where: member for member in members for where in member.partitions}
-    wanted = sorted({*committed, *readers})
+    group_partitions = sorted({*committed, *readers})
     coordinator = await admin.coordinator(group_id)
     return GroupFacts(
-        group_id,
-        described.state,
-        described.type,
-        described.protocol_name,
-        coordinator,
-        members,
-        await _with_transactions(admin, group_id, coordinator, await partitions(admin, wanted, committed, readers)),
-        described.state_since_ms,
-        now_ms,
-        described.group_epoch if described.type == KIP_848 else -1,
-        described.assignment_epoch if described.type == KIP_848 else -1,
+        group_id=group_id,
+        state=described.state,
+        kind=described.type,
+        assignor=described.protocol_name,
+        coordinator=coordinator,
+        members=members,
+        partitions=await _with_transactions(
+            admin, group_id, coordinator, await partitions(admin, group_partitions, committed, readers)
+        ),
+        since_ms=described.state_since_ms,
+        now_ms=now_ms,
+        epoch=described.group_epoch if described.type == KIP_848 else -1,
+        assignment_epoch=described.assignment_epoch if described.type == KIP_848 else -1,
     )
 
 
 async def partitions(
     admin: Admin,
-    wanted: Sequence[TopicPartition],
+    requested: Sequence[TopicPartition],
     committed: Mapping[TopicPartition, OffsetAndMetadata | None],
     readers: Mapping[TopicPartition, MemberFacts],
 ) -> tuple[PartitionFacts, ...]:
     """Return the state of partitions, including those without a leader or topic."""
-    topics = await _topics(admin, {each.topic for each in wanted})
+    topics = await _topics(admin, {partition.topic for partition in requested})
     leaders = {
-        TopicPartition(topic.name, each.partition): each.leader_id for topic in topics for each in topic.partitions
+        TopicPartition(topic.name, partition.partition): partition.leader_id
+        for topic in topics
+        for partition in topic.partitions
     }
-    reachable = [each for each in wanted if leaders.get(each, -1) >= 0]
+    reachable = [partition for partition in requested if leaders.get(partition, -1) >= 0]
     begins, ends = await bounds(admin, reachable)
-    found = []
-    for where in wanted:
+    facts = []
+    for where in requested:
         position = committed.get(where)
-        found.append(
+        facts.append(
             PartitionFacts(
-                where,
-                -1 if position is None else position.offset,
-                -1 if position is None else position.commit_timestamp_ms,
-                begins.get(where, -1),
-                ends.get(where, -1),
-                leaders.get(where, -1),
-                where in leaders,
-                readers.get(where),
-                -1 if position is None else position.leader_epoch,
-                retry_summary.read("" if position is None else position.metadata),
+                where=where,
+                committed=-1 if position is None else position.offset,
+                committed_ms=-1 if position is None else position.commit_timestamp_ms,
+                start=begins.get(where, -1),
+                end=ends.get(where, -1),
+                leader=leaders.get(where, -1),
+                exists=where in leaders,
+                member=readers.get(where),
+                leader_epoch=-1 if position is None else position.leader_epoch,
+                retries=retry_summary.read("" if position is None else position.metadata),
             )
         )
-    return tuple(found)
+    return tuple(facts)
 
 
 async def _with_transactions(
@@ -107,30 +111,30 @@ async def _with_transactions(
 
 
 async def bounds(
-    admin: Admin, wanted: Collection[TopicPartition]
+    admin: Admin, requested: Collection[TopicPartition]
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
     """Return the start and end offsets of partitions with a leader."""
-    found = []
+    offsets = []
     for spec in (OffsetSpec.EARLIEST, OffsetSpec.LATEST):
-        answers = await admin.offsets(dict.fromkeys(wanted, spec)) if wanted else {}
-        found.append({TopicPartition(*where): each.offset for where, each in answers.items()})
-    return found[0], found[1]
+        answers = await admin.offsets(dict.fromkeys(requested, spec)) if requested else {}
+        offsets.append({TopicPartition(*where): position.offset for where, position in answers.items()})
+    return offsets[0], offsets[1]
 
 
 async def _topics(admin: Admin, names: Collection[str]) -> list[admin_pb2.Topic]:
-    found = []
+    topics = []
     for name in sorted(names):
         try:
-            found += await admin.topics([name])
+            topics += await admin.topics([name])
         except BrokerError as error:
             if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise
-    return found
+    return topics
 
 
 def _member(group: groups_pb2.DescribedGroup, member: groups_pb2.DescribedMember) -> MemberFacts:
-    found = read_partitions(group.protocol_type, member.assignment)
-    facts = MemberFacts(member.member_id, member.group_instance_id, member.client_id, member.host, found)
+    assigned = read_partitions(group.protocol_type, member.assignment)
+    facts = MemberFacts(member.member_id, member.group_instance_id, member.client_id, member.host, assigned)
     if group.type != KIP_848:
         return facts
     return facts._replace(

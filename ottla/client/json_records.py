@@ -43,17 +43,17 @@ def decode(line: bytes | str, topic: str | None = None) -> JsonRecord:
     A value may be any JSON; anything but a string is sent as JSON. Raises ClientError for an invalid line.
     """
     try:
-        found = msgspec.json.decode(line, type=_JsonLine)
-        name = topic or found.topic
+        decoded = msgspec.json.decode(line, type=_JsonLine)
+        name = topic or decoded.topic
         if not name:
             raise ClientError(f"the line {_line_excerpt(line)} has no topic")
         return JsonRecord(
             name,
-            _bytes(found.value),
-            _bytes(found.key),
-            found.partition,
-            found.timestamp_ms,
-            tuple((key, _bytes(value)) for key, value in found.headers),
+            _bytes(decoded.value),
+            _bytes(decoded.key),
+            decoded.partition,
+            decoded.timestamp_ms,
+            tuple((key, _bytes(value)) for key, value in decoded.headers),
         )
     except (msgspec.DecodeError, binascii.Error) as error:
         raise ClientError(f"the line {_line_excerpt(line)} is not a record: {error}") from None
@@ -83,11 +83,11 @@ def plain(data: bytes | None) -> Any:
         return {"base64": base64.b64encode(data).decode()}
 
 
-def _bytes(found: Any) -> bytes | None:
-    if found is None:
+def _bytes(value: Any) -> bytes | None:
+    if value is None:
         return None
-    if isinstance(found, str):
-        return found.encode()
-    if isinstance(found, dict) and found.keys() == {"base64"}:
-        return base64.b64decode(found["base64"], validate=True)
-    return msgspec.json.encode(found)
+    if isinstance(value, str):
+        return value.encode()
+    if isinstance(value, dict) and value.keys() == {"base64"}:
+        return base64.b64decode(value["base64"], validate=True)
+    return msgspec.json.encode(value)

@@ -19,24 +19,24 @@ NO_TOPIC = "^$"
 
 
 class MemberSettings(msgspec.Struct, frozen=True):
-    """The settings of a member. The constructor of Consumer explains them. assignor: "" for no preference.
-
-    rebalance_timeout_ms: 0 for the default, which depends on max_poll_interval_ms.
-    """
+    """The settings of a member, as `Consumer` describes them."""
 
     group_id: str
     instance_id: str | None
     client_id: str
     assignor: str
+    """It is "" for no preference."""
     session_timeout_ms: int
     heartbeat_interval_ms: int
     max_poll_interval_ms: int
     rebalance_timeout_ms: int = 0
+    """0 selects the default, which depends on max_poll_interval_ms."""
 
 
 class MembershipState:
-    """The membership and its partitions. member_id: "" without a membership. owned: the partitions that the program
-    reads.
+    """Tracks the membership, and the partitions that the program reads (`owned`).
+
+    Without a membership, `member_id` is "".
     """
 
     def __init__(self, settings: MemberSettings) -> None:
@@ -98,13 +98,13 @@ class MembershipState:
             client_id=settings.client_id,
         )
 
-    def answered(self, request: pb.ConsumerGroupHeartbeatRequest, answer: pb.ConsumerGroupHeartbeatResponse) -> None:
+    def answered(self, request: pb.ConsumerGroupHeartbeatRequest, response: pb.ConsumerGroupHeartbeatResponse) -> None:
         """Apply the response to an accepted heartbeat. Ignore it if it belongs to an earlier membership."""
         if request.member_id != self.member_id:
             return
         self._must_tell_program |= self.epoch == JOINING
-        self.epoch = answer.member_epoch
-        self._assigned = _partitions(answer.assignment)
+        self.epoch = response.member_epoch
+        self._assigned = _partitions(response.assignment)
         # They stay revoked even if they are assigned again: the topic may have been deleted and recreated meanwhile.
         self._revoked |= self.owned - self._assigned
         self._reported, self._reported_topics = _partitions(request.owned), tuple(request.topics)
@@ -138,7 +138,9 @@ class MembershipState:
         """Return the partitions that the program must release: all of them, once the membership has ended."""
         if not self.member_id:
             return sorted(self.owned)
-        return sorted(each for each in self.owned if each in self._revoked or each.topic not in self.topics)
+        return sorted(
+            partition for partition in self.owned if partition in self._revoked or partition.topic not in self.topics
+        )
 
     def released(self, partitions: Iterable[TopicPartition]) -> None:
         """Record that the program has released partitions."""
@@ -165,15 +167,15 @@ class MembershipState:
         return sorted(new)
 
     def _free(self) -> frozenset[TopicPartition]:
-        return frozenset(each for each in self._assigned - self.owned if each.topic in self.topics)
+        return frozenset(partition for partition in self._assigned - self.owned if partition.topic in self.topics)
 
 
 def _partitions(topics: Iterable[pb.AssignedTopic]) -> frozenset[TopicPartition]:
-    return frozenset(TopicPartition(each.topic, number) for each in topics for number in each.partitions)
+    return frozenset(TopicPartition(topic.topic, number) for topic in topics for number in topic.partitions)
 
 
 def _by_topic(partitions: Iterable[TopicPartition]) -> list[pb.AssignedTopic]:
     topics: dict[str, list[int]] = {}
     for topic, number in sorted(partitions):
         topics.setdefault(topic, []).append(number)
-    return [pb.AssignedTopic(topic=topic, partitions=found) for topic, found in topics.items()]
+    return [pb.AssignedTopic(topic=topic, partitions=numbers) for topic, numbers in topics.items()]

@@ -36,26 +36,26 @@ class Scenario(Enum):
 
 
 class Move(NamedTuple):
-    """The reset of one partition. before -1: no committed offset. note: why the result differs from the
-    request, or "".
-    """
+    """The reset of one partition."""
 
     group_id: str
     where: TopicPartition
     before: int
+    """The committed offset; -1 if there is none."""
     after: int
     note: str = ""
+    """Why the result differs from the request, or ""."""
 
 
 class Known(NamedTuple):
-    """The offsets of a partition. committed: -1 for none. by_time: the first offset at or after the requested time, -1
-    for none.
-    """
+    """The offsets of a partition."""
 
     committed: int
+    """It is -1 if the group has none."""
     start: int
     end: int
     by_time: int = -1
+    """The first offset at or after the requested time; -1 if there is none."""
 
 
 def planned(
@@ -71,29 +71,29 @@ def planned(
     """
     moves = []
     for where in sorted(known):
-        found = known[where]
+        position = known[where]
         match scenario:
             case Scenario.EARLIEST:
-                after = found.start
+                after = position.start
             case Scenario.LATEST:
-                after = found.end
+                after = position.end
             case Scenario.CURRENT:
-                after = found.committed if found.committed >= 0 else found.end
+                after = position.committed if position.committed >= 0 else position.end
             case Scenario.OFFSET:
                 after = number
             case Scenario.SHIFT:
-                if found.committed < 0:
+                if position.committed < 0:
                     raise OffsetResetError(
                         f"{where.topic}-{where.partition} has no committed offset to shift: use another option, or "
                         f"exclude this partition with --topic"
                     )
-                after = found.committed + number
+                after = position.committed + number
             case Scenario.TIME:
-                after = found.by_time if found.by_time >= 0 else found.end
+                after = position.by_time if position.by_time >= 0 else position.end
             case Scenario.FILE:
                 assert offsets is not None
                 after = offsets[where]
-        moves.append(_clamp_to_log(Move(group_id, where, found.committed, after), found))
+        moves.append(_clamp_to_log(Move(group_id, where, position.committed, after), position))
     return moves
 
 
@@ -119,21 +119,21 @@ def duration_ms(text: str) -> int:
 def datetime_ms(text: str) -> int:
     """Parse an ISO 8601 time, in UTC unless it has a time zone, like Kafka's tool. Raises ValueError."""
     try:
-        found = datetime.fromisoformat(text)
+        parsed = datetime.fromisoformat(text)
     except ValueError:
         raise ValueError(f"{text!r} is not like 2026-11-23T12:00:00 (ISO 8601)") from None
-    if found.tzinfo is None:
-        found = found.replace(tzinfo=UTC)
-    return int(found.timestamp() * 1000)
+    if parsed.tzinfo is None:
+        parsed = parsed.replace(tzinfo=UTC)
+    return int(parsed.timestamp() * 1000)
 
 
 def exported(moves: Iterable[Move], *, with_group: bool) -> str:
     """Format a plan as CSV without headings, like Kafka's tool: [group,]topic,partition,offset."""
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
-    for each in moves:
-        row: list[object] = [*each.where, each.after]
-        writer.writerow([each.group_id, *row] if with_group else row)
+    for move in moves:
+        row: list[object] = [*move.where, move.after]
+        writer.writerow([move.group_id, *row] if with_group else row)
     return out.getvalue()
 
 
@@ -142,7 +142,7 @@ def imported(text: str, group_ids: list[str]) -> dict[str, dict[TopicPartition, 
 
     Raises ClientError for an invalid line.
     """
-    found: dict[str, dict[TopicPartition, int]] = {}
+    offsets: dict[str, dict[TopicPartition, int]] = {}
     for number, row in enumerate(csv.reader(io.StringIO(text)), 1):
         if not row:
             continue
@@ -151,13 +151,13 @@ def imported(text: str, group_ids: list[str]) -> dict[str, dict[TopicPartition, 
             cells.insert(0, group_ids[0])
         try:
             group_id, topic, partition, offset = cells
-            found.setdefault(group_id, {})[TopicPartition(topic, int(partition))] = int(offset)
+            offsets.setdefault(group_id, {})[TopicPartition(topic, int(partition))] = int(offset)
         except ValueError:
             raise ClientError(
                 f"line {number}, {','.join(row)!r}, is not topic,partition,offset of one group or "
                 f"group,topic,partition,offset"
             ) from None
-    return found
+    return offsets
 
 
 def chosen(text: str) -> tuple[str, list[int] | None]:
@@ -166,6 +166,6 @@ def chosen(text: str) -> tuple[str, list[int] | None]:
     if not colon:
         return text, None
     try:
-        return topic, [int(each) for each in numbers.split(",")]
+        return topic, [int(number) for number in numbers.split(",")]
     except ValueError:
         raise ValueError(f"{text!r} is not like orders or orders:0,1,2") from None

@@ -28,10 +28,12 @@ class OffsetSpec(Enum):
 
 
 class OffsetAndTime(NamedTuple):
-    """The result of a lookup. offset -1: no record matches. timestamp_ms -1: not a lookup by time."""
+    """The result of a lookup."""
 
     offset: int
+    """It is -1 if no record matches."""
     timestamp_ms: int
+    """It is -1 unless the lookup was by time."""
 
 
 _SPECS = {
@@ -58,7 +60,7 @@ async def _find_once(
     view: ClusterView, queries: Mapping[tuple[str, int], OffsetSpec | int], isolation_level: IsolationLevel
 ) -> dict[tuple[str, int], OffsetAndTime]:
     by_node: dict[int, pb.ListOffsetsRequest] = {}
-    for (topic, partition), wanted in queries.items():
+    for (topic, partition), spec_or_time in queries.items():
         leader = view.leader(topic, partition)
         if leader.node_id < 0:
             raise view.errors.get(topic) or NoBrokerError(f"{topic}-{partition} has no leader at the moment")
@@ -66,18 +68,18 @@ async def _find_once(
             leader.node_id, pb.ListOffsetsRequest(isolation_level=ISOLATION_LEVELS[isolation_level])
         )
         query = request.queries.add(topic=topic, partition=partition)
-        if isinstance(wanted, OffsetSpec):
-            query.spec = _SPECS[wanted]
+        if isinstance(spec_or_time, OffsetSpec):
+            query.spec = _SPECS[spec_or_time]
         else:
-            query.timestamp_ms = wanted
-    found: dict[tuple[str, int], OffsetAndTime] = {}
+            query.timestamp_ms = spec_or_time
+    offsets: dict[tuple[str, int], OffsetAndTime] = {}
     for node_id, request in by_node.items():
         reply = await _ask(view, node_id, request)
-        for each in reply.offsets:
-            if each.HasField("error"):
-                raise BrokerError(each.error)
-            found[each.topic, each.partition] = OffsetAndTime(each.offset, each.timestamp_ms)
-    return found
+        for offset in reply.offsets:
+            if offset.HasField("error"):
+                raise BrokerError(offset.error)
+            offsets[offset.topic, offset.partition] = OffsetAndTime(offset.offset, offset.timestamp_ms)
+    return offsets
 
 
 async def _ask(view: ClusterView, node_id: int, request: pb.ListOffsetsRequest) -> pb.ListOffsetsResponse:

@@ -35,21 +35,21 @@ class StickyPartitioner:
     def __init__(self, queues: Queues, rng: random.Random) -> None:
         self._queues = queues
         self._rng = rng
-        self._workers: dict[str, _Share] = {}
+        self._shares: dict[str, _Share] = {}
 
     def partition(self, topic: str, view: TopicView) -> int:
         """Return the partition for the next record, if possible one with a leader."""
-        share = self._workers.get(topic)
+        share = self._shares.get(topic)
         if share is None or self._is_over(topic, share, view):
-            share = self._workers[topic] = _Share(self._choice(topic, view.available))
+            share = self._shares[topic] = _Share(self._choice(topic, view.available))
         return share.partition
 
     def took(self, topic: str, size: int, *, full: bool) -> None:
         """Count a record for the current partition, and whether it filled a batch."""
         if full:
-            self._workers.pop(topic, None)
+            self._shares.pop(topic, None)
         else:
-            self._workers[topic].size += size
+            self._shares[topic].size += size
 
     def _is_over(self, topic: str, share: _Share, view: TopicView) -> bool:
         if share.partition >= len(view.leaders) or view.leaders[share.partition].node_id < 0:
@@ -58,6 +58,6 @@ class StickyPartitioner:
         return share.size >= SHARE_BYTES and not self._queues.waiting(topic, share.partition)
 
     def _choice(self, topic: str, available: list[int]) -> int:
-        loads = [self._queues.waiting(topic, each) for each in available]
+        loads = [self._queues.waiting(topic, partition) for partition in available]
         most = max(loads)
         return self._rng.choices(available, [most + 1 - load for load in loads])[0]

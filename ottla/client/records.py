@@ -20,7 +20,7 @@ class TopicPartition(NamedTuple):
 
 
 class ConsumerRecord(NamedTuple):
-    """A record. value None is a tombstone. topic_id: changes when the topic is recreated, "" if unknown."""
+    """A record that a consumer has read."""
 
     topic: str
     partition: int
@@ -28,8 +28,10 @@ class ConsumerRecord(NamedTuple):
     timestamp_ms: int
     key: bytes | None
     value: bytes | None
+    """None is a tombstone."""
     headers: tuple[Header, ...]
     topic_id: str = ""
+    """It changes when the topic is recreated; "" if unknown."""
 
     @property
     def id(self) -> str:
@@ -39,24 +41,25 @@ class ConsumerRecord(NamedTuple):
 
 
 class OffsetAndMetadata(NamedTuple):
-    """A committed offset, that of the next record to read. leader_epoch -1: unknown. commit_timestamp_ms -1: not
-    reported.
-    """
+    """A committed position of a group."""
 
     offset: int
+    """The offset of the next record to read."""
     metadata: str = ""
     leader_epoch: int = -1
+    """It is -1 if unknown."""
     commit_timestamp_ms: int = -1
+    """It is -1 if not reported."""
 
 
 Positions = Mapping[tuple[str, int], int | OffsetAndMetadata] | Mapping[TopicPartition, int | OffsetAndMetadata]
 """Offsets to commit by partition. Type checkers need one key type per mapping, so there are two."""
 
 
-def no_bytes(what: str, found: object) -> TypeError:
+def no_bytes(what: str, value: object) -> TypeError:
     """Return the error for a part of a record that is not bytes."""
-    hint = "; use encode() to convert a str" if isinstance(found, str) else ""
-    return TypeError(f"the {what} {found!r:.60} is {type(found).__name__}, not bytes or None{hint}")
+    hint = "; use encode() to convert a str" if isinstance(value, str) else ""
+    return TypeError(f"the {what} {value!r:.60} is {type(value).__name__}, not bytes or None{hint}")
 
 
 def checked_headers_size(headers: Sequence[Header]) -> int:
@@ -64,10 +67,10 @@ def checked_headers_size(headers: Sequence[Header]) -> int:
     if hasattr(headers, "__next__"):
         raise TypeError("the headers are an iterator, which can be read only once: pass list(headers)")
     size = 0
-    for each in headers:
-        if not (isinstance(each, tuple | list) and len(each) == 2 and isinstance(each[0], str)):
-            raise TypeError(f"the header {each!r:.60} is not a pair of a name (str) and a value (bytes or None)")
-        if not (each[1] is None or isinstance(each[1], BYTES)):
-            raise no_bytes(f"value of the header {each[0]}:", each[1])
-        size += len(each[0]) + len(each[1] or b"") + HEADER_OVERHEAD
+    for header in headers:
+        if not (isinstance(header, tuple | list) and len(header) == 2 and isinstance(header[0], str)):
+            raise TypeError(f"the header {header!r:.60} is not a pair of a name (str) and a value (bytes or None)")
+        if not (header[1] is None or isinstance(header[1], BYTES)):
+            raise no_bytes(f"value of the header {header[0]}:", header[1])
+        size += len(header[0]) + len(header[1] or b"") + HEADER_OVERHEAD
     return size

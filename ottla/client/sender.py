@@ -130,16 +130,16 @@ class Sender:
     def queue(self, topic: str, partition: int) -> PartitionQueue:
         """Return the queue of a partition, and create it when needed."""
         key = (topic, partition)
-        found = self._queues.get(key)
-        if found is None:
-            found = self._queues[key] = PartitionQueue(topic, partition, self._unreported)
-            found.identity = self._identity
-        return found
+        queue = self._queues.get(key)
+        if queue is None:
+            queue = self._queues[key] = PartitionQueue(topic, partition, self._unreported)
+            queue.identity = self._identity
+        return queue
 
     def waiting(self, topic: str, partition: int) -> int:
         """Return the number of batches of a partition that are not sent yet."""
-        found = self._queues.get((topic, partition))
-        return len(found.waiting) if found is not None else 0
+        queue = self._queues.get((topic, partition))
+        return len(queue.waiting) if queue is not None else 0
 
     def notify(self, queue: PartitionQueue) -> None:
         """Wake the sender: the queue has records to send."""
@@ -248,13 +248,13 @@ class Sender:
         link = self._links.get(node_id)
         if link is None:
             link = BrokerLink(
-                node_id,
-                self._view.address_of(node_id),
-                self._view.channel_to(node_id),
-                self._settings.acks,
-                self._settings.request_timeout_s,
-                self._answered,
-                self._broken,
+                node_id=node_id,
+                address=self._view.address_of(node_id),
+                channel=self._view.channel_to(node_id),
+                acks=self._settings.acks,
+                timeout_s=self._settings.request_timeout_s,
+                answered=self._answered,
+                broken=self._broken,
             )
             self._links[node_id] = link
             self._background.spawn(link.run_produce_stream())
@@ -375,13 +375,13 @@ class Sender:
                 await self._view.refresh(sorted({queue.topic for queue in self._busy}))
             except NO_ANSWER:
                 self._stale.set()
-            if any(self._looks_for_leader(queue) for queue in self._busy):
+            if any(self._needs_leader(queue) for queue in self._busy):
                 self._stale.set()
             pause_s = min(pause_s * 1.4, REFRESH_PAUSE_MAX_S) if self._stale.is_set() else REFRESH_PAUSE_S
             self._wake.set()
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
 
-    def _looks_for_leader(self, queue: PartitionQueue) -> bool:
+    def _needs_leader(self, queue: PartitionQueue) -> bool:
         leader = self._view.leader(queue.topic, queue.partition)
         return leader.node_id < 0 or (queue.failures > 0 and leader.epoch <= queue.sent_epoch)
 
@@ -397,7 +397,7 @@ class Sender:
                 oldest = link.oldest
                 if oldest is not None and now_s - oldest.sent_s > STALL_S:
                     self._stale.set()
-                    self._leave_if_deposed(link, now_s - oldest.sent_s)
+                    self._close_if_not_leader(link, now_s - oldest.sent_s)
 
     def _expire(self, queue: PartitionQueue, now_s: float) -> None:
         for batch in (*queue.in_flight, *queue.waiting):
@@ -414,7 +414,7 @@ class Sender:
             if is_answered:
                 self._done(queue, batch)
 
-    def _leave_if_deposed(self, link: BrokerLink, waited_s: float) -> None:
+    def _close_if_not_leader(self, link: BrokerLink, waited_s: float) -> None:
         if waited_s > self._settings.request_timeout_s + STALL_S:
             link.break_off(NoBrokerError(f"node {link.node_id} has not answered for {waited_s:.1f} s"))
             return

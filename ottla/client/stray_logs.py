@@ -93,13 +93,13 @@ async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], tar
                     deliveries = [
                         await producer.send(
                             target,
-                            each.value,
-                            key=each.key,
+                            accepted.value,
+                            key=accepted.key,
                             partition=number,
-                            headers=each.headers,
-                            timestamp_ms=each.timestamp_ms,
+                            headers=accepted.headers,
+                            timestamp_ms=accepted.timestamp_ms,
                         )
-                        for each in (_acceptable(record, *limits_ms) for record in records)
+                        for accepted in (_acceptable(record, *limits_ms) for record in records)
                     ]
                     await asyncio.gather(*deliveries)
                     count += len(records)
@@ -146,9 +146,9 @@ async def prepare_target(admin: Admin, target: str, partitions: int, *, append: 
         )
     if append:
         return
-    numbers = [each.partition for each in topic.partitions]
-    ends = await admin.offsets({(target, each): OffsetSpec.LATEST for each in numbers})
-    if any(found.offset > 0 for found in ends.values()):
+    numbers = [partition.partition for partition in topic.partitions]
+    ends = await admin.offsets({(target, number): OffsetSpec.LATEST for number in numbers})
+    if any(end.offset > 0 for end in ends.values()):
         raise ClientError(f"{target} already has records; use --append to add these, or --into with another topic")
 
 

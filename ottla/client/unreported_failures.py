@@ -14,29 +14,29 @@ class UnreportedFailures:
         self._count = 0
         self._first: Exception | None = None
         self._next_line = 1
-        self._over = False
+        self._has_ended = False
 
     def add(self, count: int, error: Exception) -> None:
         """Count failed records that nobody awaits."""
-        if self._over:
+        if self._has_ended:
             return
         self._count += count
         self._first = self._first or error
         if self._count >= self._next_line:
             self._next_line = 10 * self._count
-            log.error("%s", self._words())
+            log.error("%s", self._message())
 
     def raise_failures(self) -> None:
         """Raise UndeliveredError if there were failures since the last call."""
         if self._count:
-            error, cause = UndeliveredError(self._words()), self._first
+            error, cause = UndeliveredError(self._message()), self._first
             self._count, self._first, self._next_line = 0, None, 1
             raise error from cause
 
     def end(self) -> None:
         """Stop reporting, because the program knows about the failure."""
-        self._over = True
+        self._has_ended = True
 
-    def _words(self) -> str:
+    def _message(self) -> str:
         records = "1 record was" if self._count == 1 else f"{self._count} records were"
         return f"{records} not delivered, and the futures of `send` were not awaited; the first error: {self._first}"

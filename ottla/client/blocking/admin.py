@@ -4,7 +4,7 @@ from types import TracebackType
 from typing import Self
 
 from ottla.client.admin import Admin as AsyncAdmin
-from ottla.client.blocking.background_loop import background, made
+from ottla.client.blocking.background_loop import background, call_in_loop
 from ottla.client.blocking.method import blocking
 from ottla.client.security.client_config import BootstrapOrConfig
 
@@ -13,7 +13,7 @@ class Admin:
     """`ottla.Admin` with blocking methods."""
 
     def __init__(self, bootstrap: BootstrapOrConfig = None) -> None:
-        self._client = background.run_blocking(made(lambda: AsyncAdmin(bootstrap)))
+        self._client = background.run_blocking(call_in_loop(lambda: AsyncAdmin(bootstrap)))
 
     def __enter__(self) -> Self:
         return self

@@ -58,10 +58,10 @@ class BackgroundLoop:
         if threading.current_thread() is self._thread:
             what()
         else:
-            self.run_blocking(made(what))
+            self.run_blocking(call_in_loop(what))
 
 
-async def made(make: Callable[[], T]) -> T:
+async def call_in_loop(make: Callable[[], T]) -> T:
     """Create an object that must be created in the loop's thread."""
     return make()
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from types import TracebackType
 from typing import Self
 
-from ottla.client.blocking.background_loop import background, made
+from ottla.client.blocking.background_loop import background, call_in_loop
 from ottla.client.blocking.method import blocking
 from ottla.client.consumer import Consumer as AsyncConsumer
 from ottla.client.fetching.partition_reader import Reset, Start
@@ -76,7 +76,7 @@ class Consumer:
 
     def assign(self, partitions: Iterable[tuple[str, int]], *, start: Start | None = None) -> None:
         """Consume these partitions, instead of those assigned before."""
-        background.run_blocking(made(lambda: self._client.assign(partitions, start=start)))
+        background.run_blocking(call_in_loop(lambda: self._client.assign(partitions, start=start)))
 
     subscribe = blocking(AsyncConsumer.subscribe)
 
@@ -150,5 +150,9 @@ class Consumer:
             yield from self.poll(timeout_s=3600, max_records=batch)
 
     def close(self, *, commit: bool = True) -> None:
-        """Leave the group, and close."""
+        """Leave the group, and close.
+
+        Args:
+            commit: Whether to commit the positions after the returned records, unless auto commit is disabled.
+        """
         background.run_blocking(self._client.stop(commit=commit))

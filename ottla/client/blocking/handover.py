@@ -16,15 +16,15 @@ from ottla.client.errors import ClosedError
 from ottla.client.producer import Producer
 from ottla.records.record import Header
 
-SLICE = 500
+RECORDS_PER_STEP = 500
 """How many records the loop takes before it runs other tasks."""
-LOOK_AGAIN_S = 0.001
+POLL_INTERVAL_S = 0.001
 """While records arrive, the loop polls for more: waking it for each record would make the threads alternate."""
 FUTURE_BYTES = 200
 """The overhead of a record's future, in bytes."""
 
 
-class _Handed(NamedTuple):
+class _QueuedRecord(NamedTuple):
     future: SentRecord
     topic: str
     size: int
@@ -44,10 +44,10 @@ class Handover:
     def __init__(self, producer: Producer, loop: asyncio.AbstractEventLoop) -> None:
         self._producer = producer
         self._loop = loop
-        self._queue: deque[_Handed] = deque()
+        self._queue: deque[_QueuedRecord] = deque()
         self._sent: set[Batch] = set()
         self._room = threading.Condition()
-        self._looked_at = PendingFutures(self._room, producer.unreported)
+        self._pending_futures = PendingFutures(self._room, producer.unreported)
         # Guarded by the lock of `_room`: the bytes of the queue and of all pending futures, the threads that wait for
         # buffer space, and whether the loop will check the queue.
         self._held_bytes = 0
@@ -82,10 +82,10 @@ class Handover:
         """
         size = self._producer.checked_size(key, value, headers)
         self._producer.check_fits(topic, partition, size)
-        future = SentRecord(self._looked_at)
+        future = SentRecord(self._pending_futures)
         if timestamp_ms is None and due is None:
             timestamp_ms = time.time_ns() // 1_000_000
-        record = _Handed(future, topic, size, key, value, partition, headers, timestamp_ms, due)
+        record = _QueuedRecord(future, topic, size, key, value, partition, headers, timestamp_ms, due)
         with self._room:
             if self._is_full():
                 self._wait_for_room()
@@ -101,7 +101,7 @@ class Handover:
     def process_now(self) -> None:
         """Process the queue at once, because a caller waits."""
         if self._queue:
-            self._loop.call_soon_threadsafe(self._take_some)
+            self._loop.call_soon_threadsafe(self._append_queued)
 
     async def flush(self) -> None:
         """Wait until every record queued so far is delivered or has failed. Raises UndeliveredError."""
@@ -123,13 +123,13 @@ class Handover:
         It runs in the producer's loop without a pause, so that no cancellation leaves records for the next transaction.
         """
         while self._queue:
-            self._take_some()
+            self._append_queued()
         refusal, self._refusal = self._refusal, None
         return refusal
 
     async def _take_all(self) -> None:
         while self._queue:
-            self._take_some()
+            self._append_queued()
             await asyncio.sleep(0)
 
     def _is_full(self) -> bool:
@@ -140,12 +140,12 @@ class Handover:
         producer = self._producer
         self._waiting += 1
         try:
-            found = self._room.wait_for(
+            has_room = self._room.wait_for(
                 lambda: self._closed or not self._is_full(), 0 if self._is_in_loop() else producer.max_block_s
             )
         finally:
             self._waiting -= 1
-        if not found:
+        if not has_room:
             raise producer.buffer_full()
 
     def _is_in_loop(self) -> bool:
@@ -156,30 +156,30 @@ class Handover:
             return False
 
     def _process_queue(self) -> None:
-        took = self._take_some()
+        took = self._append_queued()
         if self._queue:
             self._loop.call_soon(self._process_queue)
         elif took:
-            self._loop.call_later(LOOK_AGAIN_S, self._process_queue)
+            self._loop.call_later(POLL_INTERVAL_S, self._process_queue)
         else:
             with self._room:
                 self._awake = bool(self._queue)
             if self._awake:
                 self._loop.call_soon(self._process_queue)
 
-    def _take_some(self) -> int:
-        taken = 0
-        count = min(SLICE, len(self._queue))
+    def _append_queued(self) -> int:
+        released_bytes = 0
+        count = min(RECORDS_PER_STEP, len(self._queue))
         for _ in range(count):
             record = self._queue.popleft()
-            taken += record.size + RECORD_OVERHEAD
+            released_bytes += record.size + RECORD_OVERHEAD
             if not self._append(record):
-                taken += FUTURE_BYTES
+                released_bytes += FUTURE_BYTES
         if count:
-            self._stop_reading(taken)
+            self._release_memory(released_bytes)
         return count
 
-    def _append(self, record: _Handed) -> bool:
+    def _append(self, record: _QueuedRecord) -> bool:
         """Pass a record to the producer. Return whether it was accepted."""
         future = record.future
         if not future.take_from_queue():
@@ -199,10 +199,10 @@ class Handover:
 
     def _settle(self, batch: Batch, _: "asyncio.Future[Any]") -> None:
         self._sent.remove(batch)
-        self._looked_at.settle(batch)
-        self._stop_reading(batch.count * FUTURE_BYTES)
+        self._pending_futures.settle(batch)
+        self._release_memory(batch.count * FUTURE_BYTES)
 
-    def _stop_reading(self, size: int) -> None:
+    def _release_memory(self, size: int) -> None:
         with self._room:
             self._held_bytes -= size
             if self._waiting:

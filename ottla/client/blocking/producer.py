@@ -12,8 +12,9 @@ from ottla.client.blocking.background_loop import background
 from ottla.client.blocking.handover import Handover
 from ottla.client.blocking.transaction import Transaction
 from ottla.client.delayed.due import DeliveryTime
-from ottla.client.producer import OUTDATED, CompressionName
+from ottla.client.producer import CompressionName
 from ottla.client.producer import Producer as AsyncProducer
+from ottla.client.record_accumulator import OUTDATED
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
 from ottla.client.transactions.transaction import GroupConsumer, outside_transaction
@@ -159,9 +160,7 @@ class Producer:
         return background.run_blocking(self._producer.partitions_for(topic))
 
     def flush(self) -> None:
-        """Wait until every record sent so far is delivered or has failed. Raises UndeliveredError for failed records
-        whose futures were discarded.
-        """
+        """Wait until every record sent so far is delivered or has failed."""
         background.run_blocking(self._records.flush())
 
     def close(self) -> None:

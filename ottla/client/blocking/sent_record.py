@@ -37,55 +37,55 @@ class SentRecord(Future[RecordMetadata]):
     access.
     """
 
-    __slots__ = ("_delivery", "_error", "_home", "_is_taken", "_is_whole")
+    __slots__ = ("_delivery", "_error", "_is_initialized", "_is_taken", "_pending")
 
     def __init__(self, home: PendingFutures) -> None:
-        self._home = home
-        self._is_whole = self._is_taken = False
+        self._pending = home
+        self._is_initialized = self._is_taken = False
         self._delivery: Delivery | None = None
         self._error: Exception | None = None
 
     def __getattr__(self, name: str) -> Any:
         """Create the attributes of a Future on first access."""
-        with self._home.lock:
-            if not self._is_whole:
-                whole: Future[RecordMetadata] = Future()
+        with self._pending.lock:
+            if not self._is_initialized:
+                future: Future[RecordMetadata] = Future()
                 if self._is_taken:
-                    whole.set_running_or_notify_cancel()
-                    self._find_outcome(whole)
+                    future.set_running_or_notify_cancel()
+                    self._find_outcome(future)
                 # Create all attributes at once: another thread that found only some of them would use an incomplete
                 # Future.
-                vars(self).update(vars(whole))
-                self._is_whole = True
+                vars(self).update(vars(future))
+                self._is_initialized = True
         return object.__getattribute__(self, name)
 
     def __del__(self) -> None:
         """Report the error of a record that was not sent. `Delivery` reports those of sent records."""
-        if self._error is not None and not self._is_whole:
-            self._home.unreported.add(1, self._error)
+        if self._error is not None and not self._is_initialized:
+            self._pending.unreported.add(1, self._error)
 
     def take_from_queue(self) -> bool:
         """Remove it from the queue. Return false if it was cancelled."""
-        with self._home.lock:
+        with self._pending.lock:
             self._is_taken = True
-            is_whole = self._is_whole
+            is_initialized = self._is_initialized
         # Do not hold the lock here: concurrent.futures.wait holds the locks of some futures while it accesses others.
-        return not is_whole or self.set_running_or_notify_cancel()
+        return not is_initialized or self.set_running_or_notify_cancel()
 
     def sent(self, delivery: Delivery) -> None:
         """Connect it to the producer's delivery."""
-        with self._home.lock:
+        with self._pending.lock:
             self._delivery = delivery
-            if self._is_whole:
-                self._home.add(self, delivery.batch)
+            if self._is_initialized:
+                self._pending.add(self, delivery.batch)
 
     def refused(self, error: Exception) -> None:
         """Complete it with an error, because the record was not sent."""
-        with self._home.lock:
+        with self._pending.lock:
             self._error = error
             # From here on, the first access sets the outcome.
-            was_whole = self._is_whole
-        if was_whole:
+            was_initialized = self._is_initialized
+        if was_initialized:
             self.settle()
 
     def settle(self) -> None:
@@ -102,8 +102,8 @@ class SentRecord(Future[RecordMetadata]):
             assert self._delivery is not None
             future.set_result(self._delivery.result())
 
-    def _find_outcome(self, whole: Future[RecordMetadata]) -> None:
+    def _find_outcome(self, future: Future[RecordMetadata]) -> None:
         if self._error is not None or (self._delivery is not None and self._delivery.done()):
-            self._complete_future(whole)
+            self._complete_future(future)
         elif self._delivery is not None:
-            self._home.add(self, self._delivery.batch)
+            self._pending.add(self, self._delivery.batch)

@@ -63,7 +63,10 @@ class ValueStore:
     ) -> tuple[bytes, tuple[Header, ...]]:
         """Return the value and headers that the producer has sent. Raises ClaimCheckError.
 
-        needs_folder: a store whose folder does not exist is unreachable, so the error is retriable.
+        Args:
+            needs_folder: Whether a store without its folder counts as unreachable, so that the error is retriable. A
+                handler waits for a volume that is not mounted, instead of making dead letters. A consumer must not
+                wait, because that would stall all its partitions.
         """
         from ottla.object_store.store import MissingObjectError, ObjectStoreError
 

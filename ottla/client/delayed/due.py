@@ -6,7 +6,7 @@ from typing import NamedTuple
 from ottla.client.errors import ClientError
 from ottla.common.durations import Duration, seconds
 
-LONGEST_S = 366 * 86_400
+MAX_DELAY_S = 366 * 86_400
 """The same limit as on the nodes."""
 
 
@@ -26,7 +26,7 @@ class DeliveryTime(NamedTuple):
         if deliver_at is None:
             assert delay is not None
             delay_s = seconds(delay, "delay")
-            if delay_s > LONGEST_S:
+            if delay_s > MAX_DELAY_S:
                 raise ClientError(f"delay={delay!r} is invalid: the longest delay is 366 days")
             return cls(delay_s=delay_s)
         if delay is not None:

@@ -22,9 +22,9 @@ from ottla.records.record import Header
 from ottla.v1 import log_pb2, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
 
-AT_A_TIME = 100
+MAX_IN_FLIGHT = 100
 """The maximum number of pending requests."""
-WITHOUT_KEY_AT_A_TIME = 20
+MAX_IN_FLIGHT_WITHOUT_KEY = 20
 REQUEST_RECORDS = 100
 REQUEST_BYTES = 64 << 10
 ATTEMPT_S = 5.0
@@ -59,12 +59,12 @@ class _Sent(NamedTuple):
 
 
 class _KeyQueue:
-    """Records of one topic and key that wait to be sent. at_a_time: the maximum number of concurrent requests."""
+    """Holds the records of one topic and key that wait to be sent, and counts their requests in flight."""
 
-    def __init__(self, at_a_time: int) -> None:
+    def __init__(self, max_in_flight: int) -> None:
         self.waiting: deque[_Sent] = deque()
-        self.at_a_time = at_a_time
-        self.at_work = 0
+        self.max_in_flight = max_in_flight
+        self.in_flight = 0
 
 
 class DelayedSender:
@@ -81,14 +81,14 @@ class DelayedSender:
         """Called when a record was delivered or has failed."""
         self._unreported = unreported
         self._delivery_timeout_s = delivery_timeout_s
-        self._sending = asyncio.Semaphore(AT_A_TIME)
-        self._under_way: set[Batch] = set()
-        self._lanes: dict[tuple[str, bytes | None], _KeyQueue] = {}
+        self._sending = asyncio.Semaphore(MAX_IN_FLIGHT)
+        self._pending: set[Batch] = set()
+        self._queues: dict[tuple[str, bytes | None], _KeyQueue] = {}
 
     @property
     def idle(self) -> bool:
         """Return whether all records were delivered or have failed."""
-        return not self._under_way
+        return not self._pending
 
     def send(self, record: NewDelayed) -> Delivery:
         """Send a record. Its delivery returns the partition, with the offset -1."""
@@ -99,36 +99,36 @@ class DelayedSender:
             stamp_ms = record.due.wall_ms(wall_ms())
         batch.builder.append(stamp_ms, record.key, record.value, record.headers)
         batch.memory = batch.size + TASK_BYTES
-        self._under_way.add(batch)
+        self._pending.add(batch)
         key = record.topic, None if record.key is None else bytes(record.key)
-        lane = self._lanes.get(key)
-        if lane is None:
-            lane = self._lanes[key] = _KeyQueue(1 if record.key is not None else WITHOUT_KEY_AT_A_TIME)
-        lane.waiting.append(_Sent(record, batch))
-        if lane.at_work < lane.at_a_time:
-            lane.at_work += 1
-            self._background.spawn(self._deliver_all(key, lane))
+        queue = self._queues.get(key)
+        if queue is None:
+            queue = self._queues[key] = _KeyQueue(1 if record.key is not None else MAX_IN_FLIGHT_WITHOUT_KEY)
+        queue.waiting.append(_Sent(record, batch))
+        if queue.in_flight < queue.max_in_flight:
+            queue.in_flight += 1
+            self._background.spawn(self._deliver_all(key, queue))
         return Delivery(batch, 0, stamp_ms)
 
     def abandon(self, error: Exception) -> None:
         """Fail all records that are not delivered yet."""
-        for batch in tuple(self._under_way):
+        for batch in tuple(self._pending):
             batch.failed(error)
             self._forget(batch)
 
     def _forget(self, batch: Batch) -> None:
         batch.builder.drop_records()
-        self._under_way.discard(batch)
+        self._pending.discard(batch)
         self.on_finished.run(batch)
 
-    async def _deliver_all(self, key: tuple[str, bytes | None], lane: "_KeyQueue") -> None:
-        while lane.waiting:
+    async def _deliver_all(self, key: tuple[str, bytes | None], queue: "_KeyQueue") -> None:
+        while queue.waiting:
             async with self._sending:
-                if lane.waiting:
-                    await self._deliver(lane.waiting)
-        lane.at_work -= 1
-        if not lane.at_work:
-            del self._lanes[key]
+                if queue.waiting:
+                    await self._deliver(queue.waiting)
+        queue.in_flight -= 1
+        if not queue.in_flight:
+            del self._queues[key]
 
     async def _deliver(self, waiting: deque[_Sent]) -> None:
         """Send the first records that fit into one request."""
@@ -147,11 +147,11 @@ class DelayedSender:
                 self._failed(batch, error)
                 return
             # A single record may be invalid, or the request may be too large for the topic.
-            for each in together:
-                await self._deliver_alone(each)
+            for sent in together:
+                await self._deliver_alone(sent)
         except ClientError as error:
-            for each in together:
-                self._failed(each.batch, error)
+            for sent in together:
+                self._failed(sent.batch, error)
 
     async def _deliver_alone(self, sent: _Sent) -> None:
         try:
@@ -169,7 +169,7 @@ class DelayedSender:
         first, since_s = together[0].record, together[0].batch.created_s
         request = pb.PublishRequest(
             topic=first.topic,
-            records=[_plain(each.record) for each in together],
+            records=[_plain(sent.record) for sent in together],
             request_id=uuid4().hex,
             partition=first.partition,
         )
@@ -186,7 +186,7 @@ class DelayedSender:
 
         while True:
             try:
-                answer = await self._view.ask_messaging(attempt, timeout_s=ATTEMPT_S)
+                response = await self._view.ask_messaging(attempt, timeout_s=ATTEMPT_S)
                 break
             except grpc.aio.AioRpcError as error:
                 refusal = BrokerError.of_call(error)
@@ -203,7 +203,7 @@ class DelayedSender:
                     f"it may have been stored"
                 ) from cause
             await asyncio.sleep(RETRY_S)
-        for (_, batch), where in zip(together, answer.records, strict=True):
+        for (_, batch), where in zip(together, response.records, strict=True):
             batch.partition = where.partition
             batch.acknowledged(where.offset, -1)
             self._forget(batch)

@@ -106,7 +106,7 @@ class FetchLink:
         )
         room = 0 if self._unsubscribe else MAX_PARTITIONS_PER_MESSAGE
         message = pb.StreamFetchRequest(
-            subscribe=[self._subscribe.pop(each) for each in list(islice(self._subscribe, room))],
+            subscribe=[self._subscribe.pop(key) for key in list(islice(self._subscribe, room))],
             unsubscribe=left,
             credit_bytes=credit + self._returned_bytes,
             isolation_level=self._isolation_level,

@@ -48,17 +48,19 @@ PartitionRecords = tuple[TopicPartition, Sequence[Record]]
 
 
 class ReadPosition(msgspec.Struct):
-    """The position in a partition. next_offset is the next record to return, -1 while it must be looked up: by `spec`,
-    or from the group's committed offsets if `committed` is set. subscription_id: that of the present subscription. Data
-    of earlier ones may still arrive, and begin at another offset. end_offset: of the log, for the isolation level.
-    """
+    """The consumer's position in a partition, and its subscription at the leader."""
 
     next_offset: int
+    """The next record to return; -1 while it must be looked up."""
     spec: OffsetSpec | None = None
+    """What to look up at the leader."""
     committed: bool = False
+    """Whether to look up the group's committed offset first."""
     link: FetchLink | None = None
     subscription_id: int = 0
+    """The present subscription. Data of earlier ones may still arrive, and begin at another offset."""
     end_offset: int = -1
+    """The end of the log, for the isolation level."""
     paused: bool = False
 
     def end_subscription(self) -> None:
@@ -67,9 +69,7 @@ class ReadPosition(msgspec.Struct):
 
 
 class _Chunk(msgspec.Struct):
-    """Received batches that were not returned yet. next_offset: after them, including markers and aborted records.
-    decoded: the next record, if it was taken from `records` to see whether there is one.
-    """
+    """Received batches that were not returned yet."""
 
     where: TopicPartition
     link: FetchLink
@@ -77,12 +77,17 @@ class _Chunk(msgspec.Struct):
     size: int
     records: Iterator[Record]
     next_offset: int
+    """The offset after the batches, including markers and aborted records."""
     decoded: tuple[Record, ...] = ()
+    """The next record, if it was taken from `records` to see whether there is one."""
 
 
 class PartitionReader:
-    """Fetches the assigned partitions. `arrived` is set when there are records or errors. `committed` looks up a
-    group's offsets. `values`: None returns claim checks as they are.
+    """Fetches the assigned partitions, and sets `arrived` when there are records or errors.
+
+    Args:
+        committed: Looks up a group's offsets.
+        values: Downloads large values; None returns claim checks as they are.
     """
 
     def __init__(
@@ -110,22 +115,22 @@ class PartitionReader:
         self._chunks: deque[_Chunk] = deque()
         self._subscriptions = 0
         self._storage_outage = Outage("records cannot be read")
-        self._lost = asyncio.Event()
+        self._needs_subscription = asyncio.Event()
         self.positions: dict[TopicPartition, ReadPosition] = {}
         self.arrived = asyncio.Event()
         self._download = None if values is None else ValueDownload(values, background, self.arrived)
         self.error: Exception | None = None
         self.last_error: Exception | None = None
 
-    def assign(self, wanted: Sequence[TopicPartition], start: Start) -> None:
+    def assign(self, partitions: Sequence[TopicPartition], start: Start) -> None:
         """Fetch these partitions, and no others. New ones start at `start`."""
-        for gone in sorted(set(self.positions) - set(wanted)):
+        for gone in sorted(set(self.positions) - set(partitions)):
             self._unsubscribe(gone, self.positions.pop(gone))
             self.uncommitted.note_unassigned(gone)
-        for where in wanted:
+        for where in partitions:
             if where not in self.positions:
                 self.positions[where] = self._read_position(start)
-        self._lost.set()
+        self._needs_subscription.set()
 
     def seek(self, where: TopicPartition, start: Start) -> None:
         """Continue a partition at another position."""
@@ -135,7 +140,7 @@ class PartitionReader:
         self.positions[where] = self._read_position(start)
         self.positions[where].paused = paused
         self.uncommitted.is_rewound = False
-        self._lost.set()
+        self._needs_subscription.set()
 
     def rewind(self, *, to_committed: bool = False) -> None:
         """Return the uncommitted records again. to_committed: ask the group, because they may be committed by now."""
@@ -153,7 +158,7 @@ class PartitionReader:
         """Return records of the partition again."""
         self.assigned(where).paused = False
         self.arrived.set()
-        self._lost.set()
+        self._needs_subscription.set()
 
     def assigned(self, where: TopicPartition) -> ReadPosition:
         """Return the position of an assigned partition. Raises ClientError for others."""
@@ -166,16 +171,16 @@ class PartitionReader:
 
     def take_records(self, max_records: int) -> list[ConsumerRecord]:
         """Return received records, in order within each partition."""
-        taken: list[ConsumerRecord] = []
+        consumer_records: list[ConsumerRecord] = []
         for (topic, partition), records in self.take_partitions(max_records):
             view = self._view.topics.get(topic)
             topic_id = "" if view is None else view.topic_id
-            taken += [ConsumerRecord(topic, partition, *each, topic_id) for each in records]
-        return taken
+            consumer_records += [ConsumerRecord(topic, partition, *record, topic_id) for record in records]
+        return consumer_records
 
     def take_partitions(self, max_records: int) -> list[PartitionRecords]:
         """Return received records, in order within each partition. A partition may occur several times."""
-        taken: list[PartitionRecords] = []
+        by_partition: list[PartitionRecords] = []
         left = max_records
         self.uncommitted.is_rewound = False
         paused: list[_Chunk] = []
@@ -191,13 +196,13 @@ class PartitionReader:
             if records := self._take_from_chunk(chunk, position, left):
                 left -= len(records)
                 self.uncommitted.note_returned(chunk.where, records[0].offset, records[-1].offset)
-                taken.append((chunk.where, records))
+                by_partition.append((chunk.where, records))
             if self._chunks and self._chunks[0] is chunk:
                 # There are enough records, or the next one waits for its value.
                 break
         if paused:
             self._keep_paused(paused)
-        return taken
+        return by_partition
 
     def _take_from_chunk(self, chunk: _Chunk, position: ReadPosition, max_records: int) -> list[Record]:
         """Return records of the first chunk. With its last record, the position moves to the end of the chunk."""
@@ -244,8 +249,10 @@ class PartitionReader:
 
         The partitions of a broker share one buffer. If one of them waits for records, the paused ones are dropped.
         """
-        supplied = {each.where for each in self._chunks}
-        needed = {each.link for where, each in self.positions.items() if not each.paused and where not in supplied}
+        supplied = {chunk.where for chunk in self._chunks}
+        needed = {
+            position.link for where, position in self.positions.items() if not position.paused and where not in supplied
+        }
         for chunk in reversed(chunks):
             if chunk.link in needed:
                 self._unsubscribe(chunk.where, self.positions[chunk.where])
@@ -256,7 +263,7 @@ class PartitionReader:
     def _unreadable(self, where: TopicPartition, position: ReadPosition, offsets: range, error: Exception) -> None:
         """Report undecodable records. Other partitions continue; this one retries the same position until `seek`."""
         self._unsubscribe(where, position)
-        self._lost.set()
+        self._needs_subscription.set()
         offset = max(offsets.start, position.next_offset)
         self.fail(UnreadableRecordsError(*where, offset, offsets.stop, str(error)))
 
@@ -275,8 +282,8 @@ class PartitionReader:
         """Subscribe every partition without a stream at its current leader."""
         pause_s = REFRESH_PAUSE_S
         while True:
-            await self._lost.wait()
-            self._lost.clear()
+            await self._needs_subscription.wait()
+            self._needs_subscription.clear()
             lost = [
                 where for where, position in self.positions.items() if position.link is None and not position.paused
             ]
@@ -290,7 +297,7 @@ class PartitionReader:
                 if isinstance(error, AuthenticationError):
                     self.fail(error)
                 self.last_error = error
-                self._lost.set()
+                self._needs_subscription.set()
             for where in lost:
                 self._subscribe(where)
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
@@ -344,7 +351,7 @@ class PartitionReader:
             reason = ClientError(f"offset {position.next_offset} of {where.topic}-{where.partition}: {error}")
             self._storage_outage.failed(reason, asyncio.get_running_loop().time())
         self._view.learn(*where, error)
-        self._lost.set()
+        self._needs_subscription.set()
 
     def _broken(self, link: FetchLink, error: Exception) -> None:
         self.last_error = error
@@ -353,7 +360,7 @@ class PartitionReader:
         for position in self.positions.values():
             if position.link is link:
                 position.end_subscription()
-        self._lost.set()
+        self._needs_subscription.set()
 
     def _unsubscribe(self, where: TopicPartition, position: ReadPosition) -> None:
         if position.link is not None:
@@ -375,14 +382,14 @@ class PartitionReader:
                 for where, position in unknown.items()
                 if position.next_offset < 0 and position.spec is not None
             }
-            found = await find_offsets(self._view, queries, self.isolation_level) if queries else {}
+            offsets = await find_offsets(self._view, queries, self.isolation_level) if queries else {}
         except (BrokerError, grpc.aio.AioRpcError) as error:
             if isinstance(error, BrokerError) and not error.retriable:
                 self.fail(error)
             self.last_error = error
-            self._lost.set()
+            self._needs_subscription.set()
             return
-        for key, offset in found.items():
+        for key, offset in offsets.items():
             position = unknown[TopicPartition(*key)]
             if position.next_offset < 0:
                 position.next_offset = offset.offset
@@ -390,11 +397,11 @@ class PartitionReader:
     async def _look_up_committed(self, unknown: Mapping[TopicPartition, ReadPosition]) -> None:
         if not unknown:
             return
-        for where, found in (await self._committed(unknown)).items():
+        for where, committed in (await self._committed(unknown)).items():
             position = unknown[where]
             position.committed = False
-            if found is not None:
-                position.next_offset = found.offset
+            if committed is not None:
+                position.next_offset = committed.offset
             elif self._reset != "error":
                 position.spec = OffsetSpec(self._reset)
             else:
@@ -417,18 +424,18 @@ class PartitionReader:
             self.fail(refusal)
         leader = self._view.leader(*where)
         if leader.node_id < 0 or position.next_offset < 0 or leader.node_id not in self._view.addresses:
-            self._lost.set()
+            self._needs_subscription.set()
             return
         link = self._links.get(leader.node_id)
         if link is None:
             link = FetchLink(
-                leader.node_id,
-                self._view.address_of(leader.node_id),
-                self._view.channel_to(leader.node_id),
-                self._max_buffer_bytes,
-                self._fetched,
-                self._broken,
-                self.isolation_level,
+                node_id=leader.node_id,
+                address=self._view.address_of(leader.node_id),
+                channel=self._view.channel_to(leader.node_id),
+                credit_bytes=self._max_buffer_bytes,
+                fetched=self._fetched,
+                broken=self._broken,
+                isolation_level=self.isolation_level,
             )
             self._links[leader.node_id] = link
             self._background.spawn(link.run_fetch_stream())

@@ -43,12 +43,12 @@ async def _fetch(
         raise view.errors.get(where.topic) or NoBrokerError(
             f"{where.topic}-{where.partition} has no leader at the moment"
         )
-    wanted = pb.FetchPartition(topic=where.topic, partition=where.partition, offset=offset, max_bytes=max_bytes)
+    partition = pb.FetchPartition(topic=where.topic, partition=where.partition, offset=offset, max_bytes=max_bytes)
     request = pb.FetchRequest(
-        partitions=[wanted], max_bytes=max_bytes, isolation_level=ISOLATION_LEVELS[isolation_level]
+        partitions=[partition], max_bytes=max_bytes, isolation_level=ISOLATION_LEVELS[isolation_level]
     )
     reply = await view.ask_log(lambda stub, timeout: stub.Fetch(request, timeout=timeout), node_id=leader.node_id)
-    found = reply.partitions[0]
-    if found.HasField("error"):
-        raise BrokerError(found.error)
-    return found
+    fetched = reply.partitions[0]
+    if fetched.HasField("error"):
+        raise BrokerError(fetched.error)
+    return fetched

@@ -91,11 +91,11 @@ class BlockedHeartbeats:
             if address is None:
                 return
             try:
-                answer = self._stub(address).ConsumerGroupHeartbeat(request, timeout=TIMEOUT_S, metadata=self._login)
+                response = self._stub(address).ConsumerGroupHeartbeat(request, timeout=TIMEOUT_S, metadata=self._login)
             except grpc.RpcError:
                 self._address = self._find(request.group_id)
                 continue
-            if not answer.HasField("error") or ErrorCode(answer.error.code) not in MOVED:
+            if not response.HasField("error") or ErrorCode(response.error.code) not in MOVED:
                 self._address = address
                 return
             self._address = self._find(request.group_id)
@@ -119,9 +119,9 @@ class BlockedHeartbeats:
                 response = self._stub(address).FindCoordinator(request, timeout=TIMEOUT_S, metadata=self._login)
             except grpc.RpcError:
                 continue
-            (found,) = response.coordinators
-            if not (response.stale or found.HasField("error")):
-                return f"{found.host}:{found.port}"
+            (coordinator,) = response.coordinators
+            if not (response.stale or coordinator.HasField("error")):
+                return f"{coordinator.host}:{coordinator.port}"
         return None
 
     def _stub(self, address: str) -> groups_pb2_grpc.GroupServiceStub:

@@ -31,7 +31,7 @@ class LoopWatch:
         self._responded = threading.Event()
         self._responded.set()
         self._stopped = threading.Event()
-        self._asked_s = 0.0
+        self._probed_s = 0.0
         self.thread_id = 0
         """The loop's thread."""
 
@@ -50,11 +50,11 @@ class LoopWatch:
     @property
     def blocked_s(self) -> float:
         """For how many seconds the loop has not responded. Other threads may read it."""
-        return 0.0 if self._responded.is_set() else time.perf_counter() - self._asked_s
+        return 0.0 if self._responded.is_set() else time.perf_counter() - self._probed_s
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
         while not self._stopped.wait(self._probe_s):
-            self._asked_s = time.perf_counter()
+            self._probed_s = time.perf_counter()
             self._responded.clear()
             try:
                 loop.call_soon_threadsafe(self._responded.set)
@@ -64,4 +64,4 @@ class LoopWatch:
             while not self._responded.wait(self.every_s):
                 if self._stopped.is_set() or loop.is_closed():
                     return
-                self._observer.blocked(time.perf_counter() - self._asked_s)
+                self._observer.blocked(time.perf_counter() - self._probed_s)

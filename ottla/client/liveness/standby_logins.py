@@ -22,7 +22,7 @@ async def keep_standby_logins(view: ClusterView) -> None:
         await asyncio.sleep(CHECK_S)
         if not view.uses_network:
             continue
-        replicas = {each for topic in view.topics.values() for each in topic.replicas} & view.addresses.keys()
+        replicas = {replica for topic in view.topics.values() for replica in topic.replicas} & view.addresses.keys()
         for node_id in sorted(replicas):
             if view.channel_to(node_id).get_state() is not grpc.ChannelConnectivity.READY:
                 answered.discard(node_id)

@@ -14,24 +14,24 @@ _Committed = Mapping[TopicPartition, OffsetAndMetadata | None]
 
 
 class ResetTarget(NamedTuple):
-    """Where the offsets of a group shall be.
-
-    topics: each with its partitions, None for all; without topics, all that have offsets. number: the offset, or the
-    shift. time_ms -1: not by time. offsets: those of `Scenario.FILE`, which replace `topics`.
-    """
+    """Where the offsets of a group shall be."""
 
     scenario: Scenario
     topics: Mapping[str, Sequence[int] | None]
+    """The partitions by topic, None for all. Without topics, all that have offsets are reset."""
     number: int = 0
+    """The offset, or the shift."""
     time_ms: int = -1
+    """It is -1 unless the reset is by time."""
     offsets: Mapping[TopicPartition, int] | None = None
+    """The offsets of `Scenario.FILE`, which replace `topics`."""
 
 
 async def plan_reset(admin: Admin, group_id: str, target: ResetTarget) -> list[Move]:
     """Return the new offsets, without changing any. Raises OffsetResetError."""
     committed = await admin.group_offsets(group_id)
-    wanted = await _partitions(admin, target.topics, committed) if target.offsets is None else list(target.offsets)
-    known = await _known(admin, group_id, wanted, committed, target.time_ms)
+    selected = await _partitions(admin, target.topics, committed) if target.offsets is None else list(target.offsets)
+    known = await _known(admin, group_id, selected, committed, target.time_ms)
     return planned(group_id, target.scenario, known, number=target.number, offsets=target.offsets)
 
 
@@ -55,31 +55,35 @@ async def _partitions(
 ) -> list[TopicPartition]:
     if not topics:
         return list(committed)
-    found = []
+    selected = []
     for topic in await admin.topics(list(topics)):
         numbers = topics[topic.name]
         if numbers is None:
-            numbers = [each.partition for each in topic.partitions]
-        found += [TopicPartition(topic.name, each) for each in numbers]
-    return found
+            numbers = [partition.partition for partition in topic.partitions]
+        selected += [TopicPartition(topic.name, number) for number in numbers]
+    return selected
 
 
 async def _known(
-    admin: Admin, group_id: str, wanted: list[TopicPartition], committed: _Committed, time_ms: int
+    admin: Admin, group_id: str, selected: list[TopicPartition], committed: _Committed, time_ms: int
 ) -> dict[TopicPartition, Known]:
-    found = await partitions(admin, wanted, committed, {})
-    for each in found:
-        if each.leader < 0:
-            state = "has no leader at the moment" if each.exists else "does not exist"
+    positions = await partitions(admin, selected, committed, {})
+    for position in positions:
+        if position.leader < 0:
+            state = "has no leader at the moment" if position.exists else "does not exist"
             raise OffsetResetError(
-                f"{each.where.topic}-{each.where.partition} {state}; choose others with --topic (group {group_id})"
+                f"{position.where.topic}-{position.where.partition} {state}; choose others with --topic (group "
+                f"{group_id})"
             )
     by_time = {}
-    if time_ms >= 0 and wanted:
-        by_time = await admin.offsets(dict.fromkeys(wanted, time_ms))
+    if time_ms >= 0 and selected:
+        by_time = await admin.offsets(dict.fromkeys(selected, time_ms))
     return {
-        each.where: Known(
-            each.committed, each.start, each.end, by_time[each.where].offset if each.where in by_time else -1
+        position.where: Known(
+            position.committed,
+            position.start,
+            position.end,
+            by_time[position.where].offset if position.where in by_time else -1,
         )
-        for each in found
+        for position in positions
     }

@@ -21,16 +21,16 @@ def moves_off(
     balancing. Raises TooFewBrokersError.
     """
     staying = {broker: rack for broker, rack in racks.items() if broker not in leaving}
-    room = ReplicaPlacement(staying, everything, hosts)
+    placement = ReplicaPlacement(staying, everything, hosts)
     moves = {}
-    for held in partitions:
-        replaced = [broker for broker in held.replicas if broker in leaving]
+    for partition in partitions:
+        replaced = [broker for broker in partition.replicas if broker in leaving]
         if not replaced:
             continue
-        replicas = list(held.replicas)
+        replicas = list(partition.replicas)
         unregistered = [broker for broker in replicas if broker not in registered]
         for gone in dict.fromkeys([*replaced, *unregistered]):
-            target = room.take([broker for broker in replicas if broker != gone])
+            target = placement.take([broker for broker in replicas if broker != gone])
             if target is not None:
                 replicas[replicas.index(gone)] = target
             elif gone not in registered and len(replicas) > 1:
@@ -38,9 +38,9 @@ def moves_off(
             else:
                 where = " on a host without a replica" if hosts.surplus(registered) else ""
                 raise TooFewBrokersError(
-                    f"{held.topic}-{held.partition} has replicas on {','.join(map(str, held.replicas))} and there is "
-                    f"no other live broker{where} for the one on node {gone}; start a node first, or reduce the "
-                    f"replicas with --replication-factor"
+                    f"{partition.topic}-{partition.partition} has replicas on {','.join(map(str, partition.replicas))} "
+                    f"and there is no other live broker{where} for the one on node {gone}; start a node first, or "
+                    f"reduce the replicas with --replication-factor"
                 )
-        moves[held.topic, held.partition] = replicas
+        moves[partition.topic, partition.partition] = replicas
     return moves

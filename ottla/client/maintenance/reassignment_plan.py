@@ -28,19 +28,19 @@ async def plan_moves(admin: Admin, topic: str, move_off: Sequence[int], replicat
     Ongoing moves count as complete. Raises TooFewBrokersError, NoSuchBrokerError.
     """
     brokers = (await admin.describe_cluster()).brokers
-    registered = [each.node_id for each in brokers]
-    racks = {each.node_id: each.rack for each in brokers if not each.fenced}
-    chosen = {each.name for each in await admin.topics([topic])} if topic else None
+    registered = [broker.node_id for broker in brokers]
+    racks = {broker.node_id: broker.rack for broker in brokers if not broker.fenced}
+    chosen = {metadata.name for metadata in await admin.topics([topic])} if topic else None
     everything = placed_partitions(await admin.topics())
-    held = [each for each in everything if chosen is None or each.topic in chosen]
+    selected = [partition for partition in everything if chosen is None or partition.topic in chosen]
     if replication_factor is not None:
-        return moves_to_factor(replication_factor, held, racks, registered, everything, hosts_of(brokers))
+        return moves_to_factor(replication_factor, selected, racks, registered, everything, hosts_of(brokers))
     # An unregistered node may still have replicas.
-    if unknown := {*move_off}.difference(registered, *(each.replicas for each in everything)):
+    if unknown := {*move_off}.difference(registered, *(partition.replicas for partition in everything)):
         raise NoSuchBrokerError(
             f"there is no node {min(unknown)} in the cluster; there are {','.join(map(str, registered))}"
         )
-    return moves_off(move_off, held, racks, registered, everything, hosts_of(brokers))
+    return moves_off(move_off, selected, racks, registered, everything, hosts_of(brokers))
 
 
 class RebalancePlan(NamedTuple):

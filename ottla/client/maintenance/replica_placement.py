@@ -31,8 +31,8 @@ class ReplicaPlacement:
         self._hosts = hosts
         self._racks = racks
         self._load = dict.fromkeys(racks, 0)
-        for held in everything:
-            for broker in held.replicas:
+        for partition in everything:
+            for broker in partition.replicas:
                 if broker in self._load:
                     self._load[broker] += 1
 
@@ -53,7 +53,7 @@ class ReplicaPlacement:
 
         The preferred leader stays while it is alive.
         """
-        spare = [each for each in replicas if each != replicas[0] or each not in self._load]
+        spare = [broker for broker in replicas if broker != replicas[0] or broker not in self._load]
         chosen = max(
             spare,
             key=lambda broker: (

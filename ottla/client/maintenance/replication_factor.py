@@ -20,25 +20,25 @@ def moves_to_factor(
     its broker may return, and is removed first. racks: of the live brokers, "" for none. everything: all replicas of
     the cluster, for balancing. Raises TooFewBrokersError.
     """
-    room = ReplicaPlacement(racks, everything, hosts)
+    placement = ReplicaPlacement(racks, everything, hosts)
     moves = {}
-    for held in partitions:
-        replicas = [broker for broker in held.replicas if broker in registered]
+    for partition in partitions:
+        replicas = [broker for broker in partition.replicas if broker in registered]
         while len(replicas) > factor:
-            replicas.remove(room.give_up(replicas))
+            replicas.remove(placement.give_up(replicas))
         while len(replicas) < factor:
-            added = room.take(replicas)
+            added = placement.take(replicas)
             if added is None and hosts.surplus(registered):
                 raise TooFewBrokersError(
-                    f"{held.topic}-{held.partition} cannot have {factor} replicas: every host with a live broker "
-                    f"already has one, and replicas never share a host; add hosts first, or use fewer replicas"
+                    f"{partition.topic}-{partition.partition} cannot have {factor} replicas: every host with a live "
+                    f"broker already has one, and replicas never share a host; add hosts first, or use fewer replicas"
                 )
             if added is None:
                 raise TooFewBrokersError(
-                    f"{held.topic}-{held.partition} cannot have {factor} replicas: {len(racks)} brokers are alive; "
-                    f"start more nodes first, or use fewer replicas"
+                    f"{partition.topic}-{partition.partition} cannot have {factor} replicas: {len(racks)} brokers are "
+                    f"alive; start more nodes first, or use fewer replicas"
                 )
             replicas.append(added)
-        if replicas != list(held.replicas):
-            moves[held.topic, held.partition] = replicas
+        if replicas != list(partition.replicas):
+            moves[partition.topic, partition.partition] = replicas
     return moves

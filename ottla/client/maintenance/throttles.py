@@ -13,15 +13,15 @@ LIST_LENGTH_MAX = 2**15 - 1
 Replicas = Mapping[tuple[str, int], Sequence[int]]
 
 
-async def throttle(admin: Admin, now: Replicas, moves: Replicas, rate: int) -> None:
+async def throttle(admin: Admin, current: Replicas, moves: Replicas, rate: int) -> None:
     """Limit moves to `rate` bytes per second on each broker that has or will get a replica."""
     for topic in sorted({topic for topic, _ in moves}):
-        wanted = {number: ids for (name, number), ids in moves.items() if name == topic}
-        have = {number: now.get((topic, number), ()) for number in wanted}
-        get = {number: set(ids) - set(have[number]) for number, ids in wanted.items()}
+        targets = {number: ids for (name, number), ids in moves.items() if name == topic}
+        have = {number: current.get((topic, number), ()) for number in targets}
+        get = {number: set(ids) - set(have[number]) for number, ids in targets.items()}
         values = dict(zip(REPLICAS, (_listed(have), _listed(get)), strict=True))
         await admin.alter_topic_configs(topic, set_=values)
-    brokers = {each for where, ids in moves.items() for each in (*ids, *now.get(where, ()))}
+    brokers = {broker for where, ids in moves.items() for broker in (*ids, *current.get(where, ()))}
     for broker in sorted(brokers):
         await admin.alter_configs(_broker(broker), set_=dict.fromkeys(RATES, str(rate)))
 

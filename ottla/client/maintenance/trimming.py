@@ -13,17 +13,20 @@ async def trim_topic(
 
     Returns each partition with its new log start offset.
     """
-    (found,) = await admin.topics([topic])
-    chosen = partitions or [each.partition for each in found.partitions]
+    (metadata,) = await admin.topics([topic])
+    chosen = partitions or [partition.partition for partition in metadata.partitions]
     if before_ms is None:
-        kept = dict.fromkeys(chosen, before_offset)
+        start_offsets = dict.fromkeys(chosen, before_offset)
     else:
-        kept = await _first_offsets_to_keep(admin, topic, chosen, before_ms)
-    return [(each, await admin.delete_records(topic, each, kept[each])) for each in chosen]
+        start_offsets = await _first_offsets_to_keep(admin, topic, chosen, before_ms)
+    return [(partition, await admin.delete_records(topic, partition, start_offsets[partition])) for partition in chosen]
 
 
 async def _first_offsets_to_keep(admin: Admin, topic: str, partitions: Sequence[int], before_ms: int) -> dict[int, int]:
     # Get the end offsets first: records that arrive later are new, and are kept even if all others are old.
-    ends = await admin.offsets({(topic, each): OffsetSpec.LATEST for each in partitions})
-    found = await admin.offsets({(topic, each): before_ms for each in partitions})
-    return {each: (found if found[topic, each].offset >= 0 else ends)[topic, each].offset for each in partitions}
+    ends = await admin.offsets({(topic, partition): OffsetSpec.LATEST for partition in partitions})
+    by_time = await admin.offsets({(topic, partition): before_ms for partition in partitions})
+    return {
+        partition: (by_time if by_time[topic, partition].offset >= 0 else ends)[topic, partition].offset
+        for partition in partitions
+    }

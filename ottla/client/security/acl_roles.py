@@ -29,18 +29,20 @@ def allowing_acls(
             pattern_type=pb.ACL_PATTERN_TYPE_PREFIXED if prefixed else pb.ACL_PATTERN_TYPE_LITERAL,
             principal=principal,
             host="*",
-            operation=acl_operation(each),
+            operation=acl_operation(operation),
             permission=pb.ACL_PERMISSION_ALLOW,
         )
-        for each in operations
+        for operation in operations
     ]
 
 
 def acl_operation(name: str) -> "pb.AclOperation.ValueType":
     """Return an operation by its name: describe-configs, DESCRIBE_CONFIGS or DescribeConfigs. Raises ValueError."""
-    known = {each.removeprefix("ACL_OPERATION_").lower(): value for each, value in pb.AclOperation.items() if value}
-    for each, value in known.items():
-        if each.replace("_", "") == name.lower().replace("-", "").replace("_", ""):
+    known = {
+        candidate.removeprefix("ACL_OPERATION_").lower(): value for candidate, value in pb.AclOperation.items() if value
+    }
+    for candidate, value in known.items():
+        if candidate.replace("_", "") == name.lower().replace("-", "").replace("_", ""):
             return value
     raise ValueError(f"there is no operation {name!r}: use one of {', '.join(known).replace('_', '-')}")
 

@@ -28,28 +28,39 @@ class ClientConfig:
     ```
 
     Clients without it use the file that OTTLA_CLIENT_CONFIG names. Changed files apply to later calls.
+
+    Args:
+        settings: Values by Kafka's keys, such as `bootstrap.servers`, `ssl.truststore.location`, `sasl.username` and
+            `sasl.password`.
+        file: A TOML file with further settings, which `settings` override.
+
+    Raises:
+        ClientConfigError: A setting is invalid, or a file cannot be used.
     """
 
     def __init__(self, settings: Mapping[str, object] | None = None, *, file: Path | None = None) -> None:
-        """settings: by Kafka's keys, such as `bootstrap.servers`, `ssl.truststore.location`, `sasl.username` and
-        `sasl.password`. file: a TOML file with further settings, which `settings` override.
-
-        Raises ClientConfigError.
-        """
         self._given = dict(settings or {})
         self._file = file and file.absolute()
         self._folder = Path.cwd() if self._file is None else self._file.parent
         self._failure = ""
         self._checked_s = real_time.monotonic()
-        found, self._credentials = self._read(None)
-        self.bootstrap = found.get(BOOTSTRAP, Secret()).reveal()
+        checked, self._credentials = self._read(None)
+        self.bootstrap = checked.get(BOOTSTRAP, Secret()).reveal()
         """The gRPC addresses of `bootstrap.servers`; empty if the key is not set."""
-        self.claim_check = claim_check_settings(found)
+        self.claim_check = claim_check_settings(checked)
         """The settings for large values. Later changes of the file do not apply to them."""
 
     @classmethod
     def from_file(cls, path: str | os.PathLike[str], settings: Mapping[str, object] | None = None) -> Self:
-        """Read a TOML file. Relative paths in it start at its folder. Raises ClientConfigError."""
+        """Read a TOML file.
+
+        Args:
+            path: The file. Relative paths in it start at its folder.
+            settings: Values that override those of the file.
+
+        Raises:
+            ClientConfigError: A setting is invalid, or a file cannot be used.
+        """
         return cls(settings, file=Path(path).expanduser())
 
     def __repr__(self) -> str:

@@ -63,7 +63,7 @@ def checked_settings(given: Mapping[str, object], folder: Path) -> dict[str, Sec
 
     Raises ClientConfigError.
     """
-    found: dict[str, Secret] = {}
+    settings: dict[str, Secret] = {}
     for name, value in _flattened(given):
         key = _SYNONYMS.get(name, name)
         if key not in KEYS:
@@ -71,32 +71,32 @@ def checked_settings(given: Mapping[str, object], folder: Path) -> dict[str, Sec
             raise ClientConfigError(f"unknown key {key}" + (f"; did you mean {near}?" if near else ""))
         if key in _CHOICES and (value := value.upper()) not in _CHOICES[key]:
             raise ClientConfigError(f"{key} = {value!r}: must be one of {', '.join(_CHOICES[key])}")
-        found.pop(key, None)
+        settings.pop(key, None)
         if value:
-            found[key] = Secret(str(folder / Path(value).expanduser()) if key.endswith(".location") else value)
-    logins = [key for key in _LOGINS if key in found]
+            settings[key] = Secret(str(folder / Path(value).expanduser()) if key.endswith(".location") else value)
+    logins = [key for key in _LOGINS if key in settings]
     # Credentials without a protocol never travel in plain text.
-    usual = "SASL_SSL" if logins else "SSL" if found.keys() & PEM_KEYS else "PLAINTEXT"
-    protocol = found.setdefault(PROTOCOL, Secret(usual)).reveal()
+    usual = "SASL_SSL" if logins else "SSL" if settings.keys() & PEM_KEYS else "PLAINTEXT"
+    protocol = settings.setdefault(PROTOCOL, Secret(usual)).reveal()
     if len(logins) > 1:
         raise ClientConfigError(f"{logins[0]} and {logins[1]} are both set: remove one of them")
-    if (USER in found) != (PASSWORD in found or PASSWORD_FILE in found):
+    if (USER in settings) != (PASSWORD in settings or PASSWORD_FILE in settings):
         raise ClientConfigError(f"{USER} and {PASSWORD} (or {PASSWORD_FILE}) must be set together")
-    if ":" in found.get(USER, Secret()).reveal():
+    if ":" in settings.get(USER, Secret()).reveal():
         raise ClientConfigError(f"{USER} must not contain a colon: HTTP's basic authentication cannot carry it")
     if protocol.startswith("SASL") and not logins:
         raise ClientConfigError(f"{PROTOCOL} = {protocol} needs {USER} and {PASSWORD}, or {TOKEN_FILE}")
     if logins and not protocol.startswith("SASL"):
         raise ClientConfigError(f"{logins[0]} needs {PROTOCOL} = SASL_SSL, not {protocol}")
-    return found
+    return settings
 
 
 def security_properties(properties: Mapping[str, str]) -> dict[str, str]:
     """Return the security settings among the properties of Kafka's tools, with the user of `sasl.jaas.config`."""
-    found = {key: value for key, value in properties.items() if key in KEYS and key != BOOTSTRAP}
+    settings = {key: value for key, value in properties.items() if key in KEYS and key != BOOTSTRAP}
     for name, quoted, *plain in _JAAS_OPTION.findall(properties.get("sasl.jaas.config", "")):
-        found[f"sasl.{name}"] = re.sub(r"\\(.)", r"\1", quoted) or "".join(plain)
-    return found
+        settings[f"sasl.{name}"] = re.sub(r"\\(.)", r"\1", quoted) or "".join(plain)
+    return settings
 
 
 def _flattened(table: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, str]]:

@@ -72,17 +72,17 @@ class ClientCredentials:
 
     def librdkafka_settings(self) -> dict[str, Any]:
         """Return the same certificates and login as settings of confluent-kafka."""
-        found: dict[str, Any] = {"security.protocol": "SASL_" * self.logs_in + ("SSL" if self.tls else "PLAINTEXT")}
+        settings: dict[str, Any] = {"security.protocol": "SASL_" * self.logs_in + ("SSL" if self.tls else "PLAINTEXT")}
         if self.tls is not None:
             pems = {"ca": self.tls.trusted_pem, "key": self.tls.key_pem, "certificate": self.tls.chain_pem}
-            found |= {f"ssl.{name}.pem": pem.decode() for name, pem in pems.items() if pem}
+            settings |= {f"ssl.{name}.pem": pem.decode() for name, pem in pems.items() if pem}
         if self.logs_in:
-            found[keys.MECHANISM] = self.mechanism
+            settings[keys.MECHANISM] = self.mechanism
         if self.token:
-            found["oauth_cb"] = lambda _: (self.token.reveal(), real_time.time() + TOKEN_LIFETIME_S)
+            settings["oauth_cb"] = lambda _: (self.token.reveal(), real_time.time() + TOKEN_LIFETIME_S)
         elif self.user:
-            found |= {keys.USER: self.user, keys.PASSWORD: self.password.reveal()}
-        return found
+            settings |= {keys.USER: self.user, keys.PASSWORD: self.password.reveal()}
+        return settings
 
     def check_address(self, address: str) -> None:
         """Raise ClientConfigError if a login would cross a network without TLS."""

@@ -41,7 +41,7 @@ class UserLogin(NamedTuple):
 
     def java_settings(self) -> dict[str, str]:
         """Return the settings for Kafka's Java client and its tools."""
-        user, password = (re.sub(r'(["\\])', r"\\\1", each) for each in (self.user, self.password.reveal()))
+        user, password = (re.sub(r'(["\\])', r"\\\1", text) for text in (self.user, self.password.reveal()))
         module = "org.apache.kafka.common.security.scram.ScramLoginModule"
         return {
             **self._kafka_settings(),

@@ -47,7 +47,7 @@ class Tracing:
 
     def headers(self, topic: str, headers: Sequence[Header]) -> Sequence[Header]:
         """Return the headers of a new record with the current trace context, unless they have one already."""
-        if any(each[0] in TRACE_HEADERS for each in headers):
+        if any(header[0] in TRACE_HEADERS for header in headers):
             return headers
         context = RECEIVED.get() if self.spans is None else self.spans.create(topic)
         return [*headers, *context]
@@ -60,11 +60,13 @@ class Tracing:
                 yield errors
             return
         # A batch has no trace context of its own.
-        found = [each for each in records[0].headers if each[0] in TRACE_HEADERS] if len(records) == 1 else []
-        if not found:
+        trace_headers = (
+            [header for header in records[0].headers if header[0] in TRACE_HEADERS] if len(records) == 1 else []
+        )
+        if not trace_headers:
             yield []
             return
-        token = RECEIVED.set(found)
+        token = RECEIVED.set(trace_headers)
         try:
             yield []
         finally:

@@ -67,10 +67,10 @@ class Spans:
         record's producer span is also the parent.
         """
         contexts = [
-            propagate.extract({name: value.decode(errors="replace") for name, value in each.headers if value})
-            for each in records
+            propagate.extract({name: value.decode(errors="replace") for name, value in record.headers if value})
+            for record in records
         ]
-        parents = [trace.get_current_span(each).get_span_context() for each in contexts]
+        parents = [trace.get_current_span(context).get_span_context() for context in contexts]
         first = records[0]
         attributes = _attributes("process", first.topic) | {
             "messaging.consumer.group.name": group,
@@ -87,12 +87,12 @@ class Spans:
             context=contexts[0] if len(records) == 1 else None,
             kind=SpanKind.CONSUMER,
             attributes=attributes,
-            links=[Link(each) for each in parents if each.is_valid],
+            links=[Link(parent) for parent in parents if parent.is_valid],
         ) as span:
             errors: list[BaseException] = []
             yield errors
-            for each in errors:
-                span.record_exception(each)
+            for error in errors:
+                span.record_exception(error)
             if errors:
                 span.set_status(StatusCode.ERROR)
 

@@ -59,10 +59,25 @@ class Transaction:
         deliver_at: datetime | None = None,
         delay: Duration | None = None,
     ) -> Delivery:
-        """Queue a record like `Producer.send`. Its future need not be awaited: if the record fails, so does the commit.
+        """Queue a record like `Producer.send`.
 
-        Raises ClientError like `Producer.send`, for `deliver_at` or `delay`, and outside of the block. The record is
-        then not queued: if you catch the error, the transaction commits without it.
+        After an error the record is not queued: if you catch the error, the transaction commits without it.
+
+        Args:
+            topic: The name of the topic.
+            value: The value as bytes; None is a tombstone.
+            key: Records with the same key go to the same partition, in order.
+            partition: The partition, instead of the one that the key selects.
+            headers: Pairs of a name and a value, which is bytes or None.
+            timestamp_ms: The record's time in milliseconds since the epoch; by default now.
+            deliver_at: Must be None: a transaction cannot have delayed records.
+            delay: Must be None, too.
+
+        Returns:
+            The record's future. It need not be awaited: if the record fails, so does the commit.
+
+        Raises:
+            ClientError: As for `Producer.send`, for a delayed record, and outside of the block.
         """
         queue_record = await self._prepare(topic, key, value, partition, headers, timestamp_ms)
         # Check after the wait: the record of a task that outlives the block must not join the next transaction.
