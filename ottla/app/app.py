@@ -66,6 +66,26 @@ class App(Router):
 
     app.run()
     ```
+
+    Args:
+        group: The consumer group of all handlers.
+        bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
+            `OTTLA_BOOTSTRAP`, the file in `OTTLA_CLIENT_CONFIG`, or a local cluster.
+        auto_offset_reset: Where a new group starts.
+        drain_timeout: How long running handlers may take to finish when the app stops or their partition moves to
+            another worker. Then they are cancelled.
+        middleware: Functions that wrap each call of a handler. They get the message, or the list of messages of a
+            batch, and the next function.
+        lifespan: Returns an async context manager that is open while the app serves.
+        dead_letters: A database that keeps a searchable copy of the dead letters.
+        schemas: A schema registry for decoding values.
+        encoders: Encoders by topic, for values that are not sent as JSON.
+        max_buffer_bytes: The memory for records that wait for their handlers, in all partitions together. Each
+            partition may always hold one record.
+        max_concurrency: The limit for the running calls of all handlers of single records.
+
+    Raises:
+        AppError: An option is invalid.
     """
 
     test_host: ClassVar[AppHost | None] = None
@@ -86,19 +106,6 @@ class App(Router):
         max_buffer_bytes: int = 64 << 20,
         max_concurrency: int | None = None,
     ) -> None:
-        """group: the consumer group of all handlers. bootstrap: the addresses of nodes, or a `ClientConfig`.
-        auto_offset_reset: where a new group starts.
-
-        drain_timeout: how long running handlers may take to finish when the app stops or their partition moves to
-        another worker. Then they are cancelled.
-
-        middleware: functions that wrap each call of a handler; they get the message, or the list of messages of a
-        batch, and the next function. lifespan: returns an async context manager that is open while the app serves.
-        dead_letters: an `ottla.database.Database` that keeps a searchable copy of the dead letters. schemas: a schema
-        registry for decoding values. encoders: encoders by topic, for values that are not sent as JSON.
-        max_buffer_bytes: the memory for records that wait for their handlers, in all partitions together; each may
-        always hold one record. max_concurrency: the limit for the running calls of all handlers of single records.
-        """
         super().__init__()
         check_concurrency("App(max_concurrency)", max_concurrency)
         self._max_concurrency = max_concurrency
@@ -162,13 +169,23 @@ class App(Router):
     ) -> None:
         """Send a record, and wait until all in-sync replicas have it. The app must be running.
 
-        value: bytes, text, None, or an object that is encoded as JSON or by the topic's encoder. delay, as "5m", or
-        deliver_at, a time with a time zone: no consumer gets the record before then. The cluster keeps it, so neither
-        the app nor its workers need to run until then. ttl: handlers skip the record when this time has passed since
-        it became visible.
+        The cluster keeps a delayed record, so neither the app nor its workers need to run until it is due.
+
+        Args:
+            topic: The name of the topic.
+            value: Bytes, text, None, or an object that is encoded as JSON or by the topic's encoder.
+            key: Records with the same key keep their order.
+            headers: Pairs of a name and a value, which is bytes or None.
+            delay: The same as a duration: seconds, a timedelta, or text such as "5m".
+            deliver_at: A time with a time zone, before which no consumer gets the record.
+            ttl: How long the record stays valid once it is visible. Handlers skip it afterwards.
+
+        Raises:
+            AppError: The app is not running.
+            PayloadError: The value cannot be encoded.
         """
         due = DeliveryTime.of(deliver_at, delay)
-        await self._in_own_loop(self._running().answers.publish(topic, value, key, headers, due=due, ttl=ttl))
+        await self._in_own_loop(self._running().publisher.publish(topic, value, key, headers, due=due, ttl=ttl))
 
     async def request(
         self,
@@ -181,11 +198,19 @@ class App(Router):
     ) -> Any:
         """Send a record and return the reply of its handler, which may be in another program. The app must be running.
 
-        reply_type: like the annotation of a handler's parameter. Raises ReplyError if the handler gives the request up,
-        and NoReplyError after `timeout`. No call of the handler begins after that time.
+        Args:
+            topic: The name of the topic.
+            value: The request, encoded as for `send`.
+            reply_type: The type of the reply, like the annotation of a handler's parameter.
+            key: Requests with the same key keep their order.
+            timeout: How long to wait for the reply. No call of the handler begins after that time.
+
+        Raises:
+            ReplyError: The handler has given the request up.
+            NoReplyError: No reply has arrived within `timeout`.
         """
         decoder, timeout_s = Decoder(reply_type, self._schemas), seconds(timeout, "request(timeout)")
-        return await self._in_own_loop(self._running().questions.call(topic, value, key, decoder, timeout_s))
+        return await self._in_own_loop(self._running().requests.call(topic, value, key, decoder, timeout_s))
 
     async def _in_own_loop(self, work: Coroutine[Any, Any, T]) -> T:
         """Await work in the app's event loop. In a test, a web application has another one."""
@@ -206,6 +231,7 @@ class App(Router):
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
         stopped = asyncio.Event()
+        # No task group: a signal cancels only the start. It is awaited below.
         beginning = loop.create_task(self._start(OwnProcess()))
 
         def stop() -> None:
@@ -229,7 +255,7 @@ class App(Router):
             from ottla.database.copier import Copier
 
             beside.append(Copier(self._dead_letters, self.group, self._bootstrap))
-        members = len({each.suffix for each in self._subscriptions})
+        members = len({subscription.suffix for subscription in self._subscriptions})
         fetched = fetch_bytes(self._max_buffer_bytes) // max(1, members)
         cluster = SdkCluster(self._bootstrap, self._reset, self._drain_s, fetched)
         serving = await self.serve(cluster, beside, process)
@@ -266,13 +292,23 @@ class App(Router):
     ) -> AppRunner:
         """Start the app on a given cluster, for example the in-memory one of `ottla.testing`.
 
-        beside: background work. process: ends if handlers cannot be stopped; None if it must live on.
+        Args:
+            cluster: The topics, groups and clock to use.
+            beside: Work that runs in the background while the app serves.
+            process: It is ended if handlers cannot be stopped; None if the process must live on.
         """
         if self._serving is not None:
             raise AppError(f"app {self.group} is already running")
         plan = AppDefinition(
-            *(self.group, self._subscriptions, self._middleware, self._lifespan, self._encoders, beside),
-            *(self._drain_s, self._max_buffer_bytes, self._max_concurrency),
+            group=self.group,
+            subscriptions=self._subscriptions,
+            middleware=self._middleware,
+            lifespan=self._lifespan,
+            encoders=self._encoders,
+            beside=beside,
+            drain_s=self._drain_s,
+            max_buffer_bytes=self._max_buffer_bytes,
+            max_concurrency=self._max_concurrency,
         )
         tracing.start()
         try:

@@ -29,7 +29,7 @@ class BatchExecutor(TaskExecutor):
         self._dispatcher = dispatcher
         self._route = route
         self._handler = partial(handler.call, wrap=route.wrap)
-        self._most = route.settings.batch
+        self._max_batch_size = route.settings.batch
         self._alone: HandlerCall | None = None
         super().__init__()
 
@@ -46,17 +46,17 @@ class BatchExecutor(TaskExecutor):
             if self._dispatcher.next_batch_size:
                 await self._handle_first_attempts()
                 continue
-            runs = self._take_batch()
-            if not runs:
+            calls = self._take_batch()
+            if not calls:
                 self.woken.clear()
                 await self.woken.wait()
                 continue
             self.busy = 1
             try:
-                if len(runs) < self._most and self._alone is None and runs[0].attempt == 1:
+                if len(calls) < self._max_batch_size and self._alone is None and calls[0].attempt == 1:
                     await asyncio.sleep(LINGER_S)
-                    self._fill(runs)
-                await self._handle(sorted(runs, key=_offset))
+                    self._fill(calls)
+                await self._handle(sorted(calls, key=_offset))
             finally:
                 self.busy = 0
 
@@ -66,7 +66,7 @@ class BatchExecutor(TaskExecutor):
         self.busy = 1
         try:
             # A handler that never waits must not block the event loop for many batches.
-            await asyncio.sleep(LINGER_S if dispatcher.next_batch_size < self._most else 0)
+            await asyncio.sleep(LINGER_S if dispatcher.next_batch_size < self._max_batch_size else 0)
             offsets, records = dispatcher.begin_batch(), dispatcher.buffered.by_offset
             batch, withhold = [records[offset] for offset in offsets], self._route.withhold
             messages = [
@@ -86,26 +86,26 @@ class BatchExecutor(TaskExecutor):
         first, self._alone = self._alone or self._dispatcher.begin_call(), None
         if first is None:
             return []
-        runs = [first]
+        calls = [first]
         if first.attempt == 1:
-            self._fill(runs)
-        return runs
+            self._fill(calls)
+        return calls
 
-    def _fill(self, runs: list[HandlerCall]) -> None:
+    def _fill(self, calls: list[HandlerCall]) -> None:
         """Add first attempts to a batch, until a record is due that has failed before."""
-        while len(runs) < self._most and (run := self._dispatcher.begin_call()) is not None:
-            if run.attempt > 1:
-                self._alone = run
+        while len(calls) < self._max_batch_size and (call := self._dispatcher.begin_call()) is not None:
+            if call.attempt > 1:
+                self._alone = call
                 return
-            runs.append(run)
+            calls.append(call)
 
-    async def _handle(self, runs: Sequence[HandlerCall]) -> None:
+    async def _handle(self, calls: Sequence[HandlerCall]) -> None:
         dispatcher = self._dispatcher
         messages = []
-        for run in runs:
-            record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
-            if record is not None and not self._route.withhold(dispatcher, record, run):
-                messages.append(as_message(record, dispatcher, run.attempt))
+        for call in calls:
+            record = dispatcher.buffered_record(call.offset) or await read(dispatcher, call)
+            if record is not None and not self._route.withhold(dispatcher, record, call):
+                messages.append(as_message(record, dispatcher, call.attempt))
         self._report_results(messages, await self._call(messages))
 
     async def _call(self, messages: Sequence[Message]) -> Sequence[BaseException | None]:
@@ -113,7 +113,7 @@ class BatchExecutor(TaskExecutor):
         if not messages:
             return ()
         dispatcher, running, counts = self._dispatcher, self._route.lease.running, self._route.counts
-        running.update({each.offset: each for each in messages})
+        running.update({message.offset: message for message in messages})
         if messages[0].attempt > 1:
             # It is tried alone.
             counts.retried += 1
@@ -121,14 +121,14 @@ class BatchExecutor(TaskExecutor):
         try:
             with tracing.processing(dispatcher.source.group, messages) as failed:
                 errors = await self._route.large_values.call_batch(self._handler, messages)
-                failed += [_original(each) for each in errors if each is not None]
+                failed += [_original(error) for error in errors if error is not None]
             await clear_cancellation()
         except BaseException:
             self._route.cancelled(dispatcher, messages)
             raise
         finally:
-            for each in messages:
-                del running[each.offset]
+            for message in messages:
+                del running[message.offset]
             counts.called(perf_counter_ns() - began_ns)
         return errors
 
@@ -165,5 +165,5 @@ def _original(error: BaseException) -> BaseException:
     return error.error if isinstance(error, WholeBatchError) else error
 
 
-def _offset(run: HandlerCall) -> int:
-    return run.offset
+def _offset(call: HandlerCall) -> int:
+    return call.offset

@@ -11,8 +11,8 @@ class CommitSchedule:
 
     def __init__(self, acks: Sequence[Ack]) -> None:
         """acks: at least one."""
-        self._every_s = min(each.every_s for each in acks)
-        self._records = min((each.records for each in acks if each.records), default=0)
+        self._every_s = min(ack.every_s for ack in acks)
+        self._records = min((ack.records for ack in acks if ack.records), default=0)
         self._finished = 0
         self._enough = asyncio.Event()
 

@@ -35,11 +35,11 @@ class SdkPartitionOwner:
 
     async def start_position(self) -> tuple[tuple[int, str], bool]:
         """Return the committed offset with its metadata and True, or the start position for a new group and False."""
-        found = (await self._member.committed([self._where]))[self._where]
-        if found is None or found.offset > await self._cluster.logs.end(*self._where):
+        committed = (await self._member.committed([self._where]))[self._where]
+        if committed is None or committed.offset > await self._cluster.logs.end(*self._where):
             # The group is new, or the topic was recreated.
             return (await self._cluster.start_position(self._where), ""), False
-        return (found.offset, found.metadata), True
+        return (committed.offset, committed.metadata), True
 
     async def topic_id(self) -> str:
         """Return the topic's current id."""

@@ -41,13 +41,12 @@ ACKNOWLEDGE_S = 10.0
 
 
 class Drain(NamedTuple):
-    """The drain policy for running handlers when their partition moves. limit_s: how long they may take.
-
-    ends_process: when the app stops, the process ends before other workers get the partitions of late handlers.
-    """
+    """Says how running handlers end when their partition moves."""
 
     limit_s: float
+    """How long they may take."""
     ends_process: bool = False
+    """Whether an app that stops ends its process before other workers get the partitions of late handlers."""
 
 
 class OwnedPartition(NamedTuple):
@@ -71,7 +70,7 @@ class PartitionWorkers:
         subscriptions: Sequence[HandlerSubscription],
         middleware: Sequence[Middleware],
         cluster: ClusterPort,
-        answers: ValuePublisher,
+        publisher: ValuePublisher,
         commits: CommitSchedule,
         drain: Drain,
         memory: BufferMemory,
@@ -82,7 +81,7 @@ class PartitionWorkers:
         self._subscriptions = subscriptions
         self._middleware = middleware
         self._cluster = cluster
-        self._answers = answers
+        self._publisher = publisher
         self._commits = commits
         self._drain = drain
         self._memory = memory
@@ -122,7 +121,7 @@ class PartitionWorkers:
         return bool(self._late)
 
     def _forget_ended_handlers(self) -> None:
-        self._late = [each for each in self._late if each.running]
+        self._late = [lease for lease in self._late if lease.running]
 
     def _end_lease(self, lease: PartitionLease, why: str) -> bool:
         """End a lease. Returns whether one of its handlers has not finished."""
@@ -142,46 +141,51 @@ class PartitionWorkers:
         if partitions:
             log.info("%s reads %s", self._group, ", ".join(f"{t}-{p}" for t, p in partitions))
         # A topic may have more partitions than before.
-        self._retry_logs.difference_update(each.topic for each in partitions)
+        self._retry_logs.difference_update(partition.topic for partition in partitions)
         for where in partitions:
             # Fetch no records until the retry log has been read.
             self._member.pause(where)
             lease = PartitionLease(self._group)
-            takers = subscriptions_of(where.topic, self._subscriptions)
-            state = self._state(takers)
-            worker = self._worker(where, takers, lease, state)
+            subscriptions = subscriptions_of(where.topic, self._subscriptions)
+            state = self._state(subscriptions)
+            worker = self._worker(where, subscriptions, lease, state)
+            # No task group: a worker outlives this callback. `_ended` reports its error, and `_close` awaits it.
             task = asyncio.get_running_loop().create_task(self._run(worker))
             task.add_done_callback(self._ended)
-            self.owned[where] = OwnedPartition(worker, lease, state.counts, task, takers[0].settings.step)
+            self.owned[where] = OwnedPartition(worker, lease, state.counts, task, subscriptions[0].settings.step)
         self.ready.set()
 
-    def _state(self, takers: Sequence[HandlerSubscription]) -> HandlerState:
+    def _state(self, subscriptions: Sequence[HandlerSubscription]) -> HandlerState:
         """Return what the handlers of a topic share with those of their other topics."""
-        handlers = tuple(each.handler for each in takers)
-        found = self.handlers.get(handlers)
-        if found is None:
-            filtered = 0 if takers[0].filter is None else len(takers)
-            health = HandlerHealth(takers[0].settings.retry, self._process, filtered)
-            name = ",".join(each.name for each in handlers)
+        handlers = tuple(subscription.handler for subscription in subscriptions)
+        state = self.handlers.get(handlers)
+        if state is None:
+            filtered = 0 if subscriptions[0].filter is None else len(subscriptions)
+            health = HandlerHealth(subscriptions[0].settings.retry, self._process, filtered)
+            name = ",".join(handler.name for handler in handlers)
             counts = HandlerCounts(self._group, name)
             failures = FailureLog(self._group, name, self._cluster.clock)
-            found = self.handlers[handlers] = HandlerState(
-                health, counts, failures, self._limiters.of(handlers, takers[0].settings.limits)
+            state = self.handlers[handlers] = HandlerState(
+                health, counts, failures, self._limiters.of(handlers, subscriptions[0].settings.limits)
             )
-        return found
+        return state
 
     def _worker(
-        self, where: TopicPartition, takers: Sequence[HandlerSubscription], lease: PartitionLease, state: HandlerState
+        self,
+        where: TopicPartition,
+        subscriptions: Sequence[HandlerSubscription],
+        lease: PartitionLease,
+        state: HandlerState,
     ) -> PartitionWorker:
         route = Route(
-            where.topic,
-            takers,
-            self._middleware,
-            self._answers,
-            self._commits,
-            lease,
-            state,
-            self._cluster.large_values,
+            topic=where.topic,
+            subscriptions=subscriptions,
+            middleware=self._middleware,
+            publisher=self._publisher,
+            commits=self._commits,
+            lease=lease,
+            state=state,
+            large_values=self._cluster.large_values,
         )
         step = route.settings.step
         dead_letters = (
@@ -229,7 +233,7 @@ class PartitionWorkers:
             why = f"it took longer than drain_timeout, which is {self._drain.limit_s:g} s"
             is_late = self._end_lease(owned.lease, why)
             if self._stopping:
-                if not self.owned and all(each.lease.has_ended for each in self._draining.values()):
+                if not self.owned and all(partition.lease.has_ended for partition in self._draining.values()):
                     self.drained.set()
                 if is_late and self._drain.ends_process:
                     # A thread may still work on the record, so nobody else may get it before this process has ended.
@@ -254,39 +258,39 @@ class PartitionWorkers:
     async def _close(self, where: TopicPartition, owned: OwnedPartition) -> None:
         owned.task.cancel()
         await asyncio.wait([owned.task])
-        for each in (self.owned, self._draining):
-            if each.get(where) is owned:
-                del each[where]
+        for partitions in (self.owned, self._draining):
+            if partitions.get(where) is owned:
+                del partitions[where]
 
     @property
     def busy(self) -> int:
         """The number of running handler calls."""
-        return sum(each.worker.busy for each in self.all.values())
+        return sum(owned.worker.busy for owned in self.all.values())
 
     @property
     def counts(self) -> list[HandlerCounts]:
         """The handlers' counters and gauges. Other threads may call it."""
         # Another thread may add a handler in the meantime, but only before its partitions.
         owned = self.all
-        found = {
+        snapshots = {
             id(counts): structs.replace(counts, given_up=health.given_up, calls=list(counts.calls))
             for health, counts, *_ in tuple(self.handlers.values())
         }
-        for each in owned.values():
-            counts, state = found[id(each.counts)], each.worker.state
-            counts.in_flight += len(each.lease.running)
+        for partition in owned.values():
+            counts, state = snapshots[id(partition.counts)], partition.worker.state
+            counts.in_flight += len(partition.lease.running)
             if state is not None:
                 counts.waiting += state.waiting
                 counts.is_outage |= state.is_outage
-        return list(found.values())
+        return list(snapshots.values())
 
     def are_full(self) -> bool:
         """Return whether all partitions are full. If only some are, pause them so that they do not block the others."""
-        ready = {where: each.worker for where, each in self.owned.items() if each.worker.is_ready}
-        self._memory.update(self, sum(each.held_bytes for each in ready.values()), len(ready))
-        for each in ready.values():
-            each.limit_memory(has_memory=self._memory.admits(each.held_bytes))
-        rooms = {where: each.room for where, each in ready.items()}
+        ready = {where: owned.worker for where, owned in self.owned.items() if owned.worker.is_ready}
+        self._memory.update(self, sum(worker.held_bytes for worker in ready.values()), len(ready))
+        for worker in ready.values():
+            worker.limit_memory(has_memory=self._memory.admits(worker.held_bytes))
+        rooms = {where: worker.room for where, worker in ready.items()}
         for where, worker in ready.items():
             if not rooms[where] and worker.dispatcher is not None:
                 self.owned[where].counts.hot_keys += worker.dispatcher.report_hot_key()
@@ -309,19 +313,19 @@ class PartitionWorkers:
 
     def running(self) -> list[tuple[str, Message]]:
         """Return the records that are being handled, with the name of the handler."""
-        return [(each.counts.handler, call) for each in self.all.values() for call in each.lease.running.values()]
+        return [(owned.counts.handler, call) for owned in self.all.values() for call in owned.lease.running.values()]
 
     def report_omitted_lines(self, *, is_last: bool) -> None:
         """Log how many lines about failures were omitted. is_last: the worker ends."""
         for state in self.handlers.values():
             state.failures.report_omitted(is_last=is_last)
-        for each in self.all.values():
-            if each.worker.dispatcher is not None:
-                each.worker.dispatcher.lines.report_omitted(is_last=is_last)
+        for owned in self.all.values():
+            if owned.worker.dispatcher is not None:
+                owned.worker.dispatcher.lines.report_omitted(is_last=is_last)
 
-    def feed(self, found: Sequence[tuple[TopicPartition, Sequence[Record]]]) -> None:
+    def feed(self, polled: Sequence[tuple[TopicPartition, Sequence[Record]]]) -> None:
         """Give the records of a poll, and the positions after it, to the workers of their partitions."""
-        for where, records in found:
+        for where, records in polled:
             owned = self.owned.get(where)
             if owned is not None:
                 own = records if owned.step is None else owned.step.own_records(records, self._group)
@@ -333,11 +337,11 @@ class PartitionWorkers:
 
     def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Return the positions that have changed since they were committed."""
-        found = {where: each.worker.position() for where, each in self.all.items()}
-        return {where: OffsetAndMetadata(*each) for where, each in found.items() if each is not None}
+        positions = {where: owned.worker.position() for where, owned in self.all.items()}
+        return {where: OffsetAndMetadata(*position) for where, position in positions.items() if position is not None}
 
     def committed(self, positions: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
         """Note that the group has committed positions."""
-        for where, each in self.all.items():
+        for where, owned in self.all.items():
             if where in positions:
-                each.worker.committed((positions[where].offset, positions[where].metadata))
+                owned.worker.committed((positions[where].offset, positions[where].metadata))

@@ -16,7 +16,7 @@ from ottla.retries.dispatcher import Dispatcher
 
 CANCEL_S = 5.0
 """How long to wait for a handler that was cancelled. It may clean up, but must not go on."""
-HELD_S = 0.01
+MAX_BLOCK_S = 0.01
 """How long handlers that never wait may block the event loop."""
 
 
@@ -39,13 +39,18 @@ class RecordHandler(Protocol):
 
 
 class RecordExecutor:
-    """Processes the records of a dispatcher between `wake` and `drain`."""
+    """Processes the records of a dispatcher between `wake` and `drain`.
 
-    def __init__(self, dispatcher: Dispatcher, caller: RecordHandler, most: int, limiter: CallLimiter | None) -> None:
-        """most: the maximum number of running handlers. Records that wait for their acknowledgement come on top."""
+    Args:
+        concurrency: The maximum number of running handlers, without records that wait for their acknowledgement.
+    """
+
+    def __init__(
+        self, dispatcher: Dispatcher, caller: RecordHandler, concurrency: int, limiter: CallLimiter | None
+    ) -> None:
         self._dispatcher = dispatcher
         self._caller = caller
-        self._most = most
+        self._concurrency = concurrency
         self._limiter = limiter
         self._limited: set[asyncio.Task[None]] = set()
         """The tasks that wait for the limiter. They have no record yet."""
@@ -53,7 +58,7 @@ class RecordExecutor:
         self._context = self._cancellation.context()
         self._tasks: set[asyncio.Task[None]] = set()
         self._idle: list[asyncio.Event] = []
-        self._looks, self._looked_s = False, 0.0
+        self._is_wake_scheduled, self._wake_scheduled_s = False, 0.0
         """Whether the event loop is about to call `wake`, and since when."""
         self._closed = False
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -66,10 +71,10 @@ class RecordExecutor:
 
     def wake(self) -> None:
         """Check for records to process."""
-        self._looks = False
+        self._is_wake_scheduled = False
         if self._idle:
             self._idle.pop().set()
-        elif len(self._tasks) < self._most + self._dispatcher.unacknowledged and not (
+        elif len(self._tasks) < self._concurrency + self._dispatcher.unacknowledged and not (
             self._closed or self._cancellation.is_requested
         ):
             self._start(self._work())
@@ -77,8 +82,8 @@ class RecordExecutor:
     async def drain(self, max_wait_s: float) -> None:
         """Start no more calls, and cancel handlers that do not finish in time."""
         self._closed = True
-        for each in self._idle:
-            each.set()
+        for woken in self._idle:
+            woken.set()
         self._idle.clear()
         for task in self._limited:
             task.cancel()
@@ -92,6 +97,7 @@ class RecordExecutor:
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         # A copy, so that context variables of a handler do not affect the next one.
         context: Context = self._context.copy()
+        # No task group: it would wait for a handler that ignores its cancellation. `drain` awaits the tasks.
         task = asyncio.get_running_loop().create_task(work, context=context)
         self._tasks.add(task)
         task.add_done_callback(self._ended)
@@ -143,9 +149,9 @@ class RecordExecutor:
                 self._idle.append(woken)
                 await woken.wait()
                 continue
-            if not self._looks:
+            if not self._is_wake_scheduled:
                 # When this handler first waits, another task looks for more records.
-                self._looks, self._looked_s = True, loop.time()
+                self._is_wake_scheduled, self._wake_scheduled_s = True, loop.time()
                 loop.call_soon(self.wake)
             if limiter is None:
                 await call(dispatcher, run)
@@ -154,6 +160,6 @@ class RecordExecutor:
             if task.cancelling() or self._has_changed_context():
                 await clear_cancellation()
                 return
-            if self._looks and loop.time() - self._looked_s > HELD_S:
+            if self._is_wake_scheduled and loop.time() - self._wake_scheduled_s > MAX_BLOCK_S:
                 # The event loop has not run since then, or `wake` would have been called.
                 await asyncio.sleep(0)

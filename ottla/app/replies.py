@@ -30,12 +30,14 @@ def reply_pattern(reply: bool | str | re.Pattern[str]) -> re.Pattern[str] | None
 
 
 class ReplyAddress(NamedTuple):
-    """Where a request wants its reply. partition: None for that of the key. correlation: the headers to send back."""
+    """Where a request wants its reply."""
 
     topic: str
     partition: int | None
+    """None selects the partition of the key."""
     key: bytes | None
     correlation: list[Header]
+    """The headers to send back."""
 
     @classmethod
     def of(cls, message: Message, allowed: re.Pattern[str]) -> "ReplyAddress | None":

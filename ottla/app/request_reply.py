@@ -25,40 +25,44 @@ class RequestReply:
     request on.
     """
 
-    def __init__(self, cluster: ClusterPort, group: str, answers: ValuePublisher) -> None:
+    def __init__(self, cluster: ClusterPort, group: str, publisher: ValuePublisher) -> None:
         self._cluster = cluster
-        self._answers = answers
+        self._publisher = publisher
         self._topic = topic_names.replies(group)
         self._open: dict[bytes, asyncio.Future[Record]] = {}
         self._beginning = asyncio.Lock()
         self._next = 0
         self._reading: asyncio.Task[None] | None = None
 
-    async def call(self, topic: str, value: Any, key: bytes | str | None, answer: Decoder, timeout_s: float) -> Any:
+    async def call(self, topic: str, value: Any, key: bytes | str | None, decoder: Decoder, timeout_s: float) -> Any:
         """Send a request and return its reply. Raises NoReplyError, ReplyError, PayloadError and ClaimCheckError."""
         async with self._beginning:
             if self._reading is None or self._reading.done():
                 await self._open_reply_topic()
-        number = uuid.uuid4().bytes
-        found = self._open[number] = asyncio.get_running_loop().create_future()
-        headers = [(REPLY_TOPIC, self._topic.encode()), (REPLY_PARTITION, FIRST_PARTITION), (CORRELATION, number)]
+        correlation_id = uuid.uuid4().bytes
+        pending = self._open[correlation_id] = asyncio.get_running_loop().create_future()
+        headers = [
+            (REPLY_TOPIC, self._topic.encode()),
+            (REPLY_PARTITION, FIRST_PARTITION),
+            (CORRELATION, correlation_id),
+        ]
         try:
             async with asyncio.timeout(timeout_s):
-                await self._answers.publish(topic, value, key, headers, ttl=max(timeout_s, 0.001))
-                reply = await found
+                await self._publisher.publish(topic, value, key, headers, ttl=max(timeout_s, 0.001))
+                reply = await pending
                 if failure := dict(reply.headers).get(FAILURE):
                     raise ReplyError(f"the request to {topic} has failed: {failure.decode(errors='replace')}")
                 data = reply.value
                 if has_claim_check(reply):
                     data, _ = await self._cluster.large_values.store.download(self._topic, reply)
-                return await answer.decode(data)
+                return await decoder.decode(data)
         except TimeoutError:
             raise NoReplyError(
                 f"no reply to the request to {topic} within {timeout_s:g} s; a handler with listen(..., reply=True) "
                 "replies with its return value"
             ) from None
         finally:
-            del self._open[number]
+            del self._open[correlation_id]
 
     async def stop(self) -> None:
         """Stop reading replies."""
@@ -70,6 +74,7 @@ class RequestReply:
         await self._cluster.make_topic(self._topic, None)
         self._next = await self._cluster.logs.end(self._topic, 0)
         work = through_outages(f"replies in {self._topic} cannot be read", self._read)
+        # No task group: an error fails only the open requests, not the app. `stop` awaits the task.
         self._reading = asyncio.get_running_loop().create_task(work)
         self._reading.add_done_callback(self._fail_open_requests)
 
@@ -89,9 +94,9 @@ class RequestReply:
             while True:
                 for record in await tail.read():
                     self._next = record.offset + 1
-                    number = dict(record.headers).get(CORRELATION)
+                    correlation_id = dict(record.headers).get(CORRELATION)
                     # The topic also contains replies to other members of the group.
-                    waiting = self._open.get(number or b"")
+                    waiting = self._open.get(correlation_id or b"")
                     if waiting is not None and not waiting.done():
                         waiting.set_result(record)
         finally:

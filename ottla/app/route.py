@@ -45,7 +45,7 @@ class Route:
         topic: str,
         subscriptions: Sequence[HandlerSubscription],
         middleware: Sequence[Middleware],
-        answers: ValuePublisher,
+        publisher: ValuePublisher,
         commits: CommitSchedule,
         lease: PartitionLease,
         state: HandlerState,
@@ -62,7 +62,7 @@ class Route:
         self._unfiltered = subscriptions[0] if subscriptions[0].filter is None else None
         self.settings = subscriptions[0].settings
         """The settings, which all handlers of the topic share."""
-        self._answers = answers
+        self._publisher = publisher
         self._commits = commits
         self._dispatcher: Dispatcher | None = None
         self._requests: dict[int, ReplyAddress] = {}
@@ -79,8 +79,8 @@ class Route:
 
     def wrap(self, call: Next) -> Next:
         """Return the function with the middleware around it."""
-        for each in reversed(self._middleware):
-            call = _Around(each, call)
+        for middleware in reversed(self._middleware):
+            call = _Around(middleware, call)
         return call
 
     @property
@@ -165,15 +165,15 @@ class Route:
         if address is None or why is None:
             return
         try:
-            await address.send(self._answers, None, (FAILURE, str(why).encode()))
+            await address.send(self._publisher, None, (FAILURE, str(why).encode()))
         except (DeadLetter, OttlaError) as error:
             log.warning("the caller of a failed request to %s is not told: %s", self.topic, error)
 
     def cancelled(self, dispatcher: Dispatcher, messages: Sequence[Message]) -> None:
         """Report records whose handler was cancelled."""
-        for each in messages:
-            self.lease.cancelled[each.offset] = each
-            dispatcher.returned(each.offset)
+        for message in messages:
+            self.lease.cancelled[message.offset] = message
+            dispatcher.returned(message.offset)
 
     def succeeded(self, dispatcher: Dispatcher, offset: int) -> None:
         """Report a processed record."""
@@ -225,18 +225,18 @@ class Route:
             self._requests[message.offset] = address
         dropped: list[Drop] = []
         result = await chosen.handler.call(message, self._await_acknowledgment, self._when_called, dropped)
-        if result is not None and chosen.answers_to:
-            await self._answers.publish(chosen.answers_to, result, message.key)
+        if result is not None and chosen.result_topic:
+            await self._publisher.publish(chosen.result_topic, result, message.key)
         if address and not dropped:
-            await address.send(self._answers, result)
+            await address.send(self._publisher, result)
         return result
 
     def _choose(self, message: Message) -> HandlerSubscription | None:
         assert self._dispatcher is not None, "called by `call`"
-        for number, each in enumerate(self._subscriptions):
-            if each.filter is None or _accepts(each.filter, message):
+        for number, subscription in enumerate(self._subscriptions):
+            if subscription.filter is None or _accepts(subscription.filter, message):
                 self._dispatcher.handler_chosen(message.offset, number)
-                return each
+                return subscription
         return None
 
 
@@ -263,9 +263,9 @@ class _Around:
 
 async def read(dispatcher: Dispatcher, run: HandlerCall) -> Record | None:
     """Read the record of a call. If it was deleted, complete the call and return None."""
-    found = dispatcher.buffered_record(run.offset)
-    if found is not None:
-        return found
+    record = dispatcher.buffered_record(run.offset)
+    if record is not None:
+        return record
     try:
         return await dispatcher.fetch(run.offset)
     except RecordGoneError as error:

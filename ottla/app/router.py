@@ -45,7 +45,14 @@ class Router:
         self.parent: Router | None = None
 
     def include(self, router: "Router") -> None:
-        """Add the handlers of a router, also those that it gets later. Raises AppError."""
+        """Add the handlers of a router, also those that it gets later.
+
+        Args:
+            router: A router that is not included anywhere yet.
+
+        Raises:
+            AppError: It is included already, or a handler conflicts with the app's.
+        """
         check_type("include(router)", router, Router, "an ottla.Router")
         is_free = type(router) is Router and router.parent is None and router is not self.root
         check_option("include(router)", router, "a Router that is not included anywhere yet", is_valid=is_free)
@@ -85,19 +92,25 @@ class Router:
         """Register a function as the handler of topics. The function itself is not changed, so tests can call it
         directly.
 
-        topics: names, or compiled patterns that match whole names. concurrency: how many records of a partition are
-        processed at a time, each with a different key. batch: the maximum number of records per call; the handler then
-        gets lists. filter: if several handlers listen to a topic, the first one whose filter accepts the
-        message gets it. to: a topic for the return value. timeout: how long a call may take, as "30s"; then an async
-        function is cancelled, which counts as a failed attempt, and a plain function, which cannot be cancelled, is
-        reported in the log. Raises AppError if the function cannot be used as a handler, or can never be reached.
+        Args:
+            *topics: Names, or compiled patterns that match whole names.
+            retry: What happens when the handler fails; by default `Retry()`.
+            concurrency: How many records of a partition are processed at a time, each with a different key.
+            batch: The maximum number of records per call. The handler then gets lists.
+            ack: When offsets are committed; by default `Ack()`.
+            filter: If several handlers listen to a topic, the first one whose filter accepts the message gets it.
+            to: A topic for the return value.
+            reply: Send the return value to the caller of a request. True allows the reply topics of apps; a name or a
+                compiled pattern allows those topics instead. A request that names another topic becomes a dead letter.
+            timeout: How long a call may take, such as "30s". Then an async function is cancelled, which counts as a
+                failed attempt. A plain function cannot be cancelled, and is reported in the log.
+            rate_limit: How often calls may begin, such as "10/s", over all partitions of a process.
+            max_concurrency: How many calls may run at a time, over all partitions of a process.
+            priority: Higher ones get the free slots of `App(max_concurrency=...)` first.
+            dead_letter_expired: A record whose `ttl` has passed becomes a dead letter, instead of being skipped.
 
-        reply: send the return value to the caller of a request. True allows the reply topics of apps; a name or a
-        compiled pattern allows those topics instead. A request that names another topic becomes a dead letter.
-
-        rate_limit, as "10/s", and max_concurrency limit the calls over all partitions of a process. priority: higher
-        ones get the free slots of `App(max_concurrency=...)` first. dead_letter_expired: a record whose `ttl` has
-        passed becomes a dead letter, instead of being skipped.
+        Raises:
+            AppError: The function cannot be used as a handler, or can never be reached.
         """
         if not topics:
             raise AppError("listen() needs a topic: @app.listen('orders')")
@@ -113,7 +126,14 @@ class Router:
         limit_s = None if timeout is None else seconds(timeout, "listen(timeout)")
         check_type("listen(dead_letter_expired)", dead_letter_expired, bool, "True or False")
         limits = CallLimits.of(rate_limit, max_concurrency, priority)
-        settings = HandlerSettings(own, concurrency, ack or Ack(), batch, None, None, limits, dead_letter_expired)
+        settings = HandlerSettings(
+            retry=own,
+            concurrency=concurrency,
+            ack=ack or Ack(),
+            batch=batch,
+            limits=limits,
+            dead_letter_expired=dead_letter_expired,
+        )
 
         def define(function: F, _group: str, schemas: Schemas | None) -> list[HandlerSubscription]:
             called = Function(function, () if batch else [Message], limit_s)
@@ -138,8 +158,16 @@ class Router:
         are, and for the first time when the interval has passed once.
 
         The function may have parameters for the due time (`datetime`) and `ottla.Message`, and `Depends` parameters.
-        name: by which the group recognises the function after a deployment, by default its own. retry: what happens
-        when it fails; the next run takes place in any case. timeout: as for `listen`. Raises AppError, DurationError.
+
+        Args:
+            interval: The time between runs, at least a second.
+            name: The name by which the group recognises the function after a deployment; by default its own.
+            retry: What happens when it fails. The next run takes place in any case.
+            timeout: How long a run may take, as for `listen`.
+
+        Raises:
+            AppError: The function or an option is invalid.
+            DurationError: A duration is invalid.
         """
         return self._schedule(Interval.of(interval), name, retry, timeout)
 
@@ -155,8 +183,15 @@ class Router:
         """Run a function at certain times: `@app.cron("0 6 * * MON-FRI", "Europe/Berlin")`. Everything else is as for
         `every`.
 
-        expression: minute, hour, day of month, month and day of week. When the clocks change, each time of day still
-        occurs once a day.
+        Args:
+            expression: Minute, hour, day of month, month and day of week.
+            timezone: The name of a time zone. When its clocks change, each time of day still occurs once a day.
+            name: The name by which the group recognises the function after a deployment; by default its own.
+            retry: What happens when it fails. The next run takes place in any case.
+            timeout: How long a run may take, as for `listen`.
+
+        Raises:
+            AppError: The function, the expression or the time zone is invalid.
         """
         return self._schedule(Cron.of(expression, timezone), name, retry, timeout)
 

@@ -15,9 +15,9 @@ from ottla.retries.ports import NewRecord
 
 log = logging.getLogger("ottla")
 
-CLOCKS_DIFFER = timedelta(minutes=1)
+MAX_CLOCK_SKEW = timedelta(minutes=1)
 """A last run that is further in the future has used a wrong clock."""
-KEPT = 100
+RETAINED_RUNS = 100
 """How many old runs the topic keeps for people who want to see them."""
 EPOCH = datetime.fromtimestamp(0, UTC)
 MILLISECOND = timedelta(milliseconds=1)
@@ -63,8 +63,8 @@ class ScheduleExecutor(TaskExecutor):
         self._last = await logs.end(topic, 0) - 1
         at = self._first
         while at <= self._last and (records := await logs.read(topic, 0, at)):
-            for each in records:
-                self._log.add(each)
+            for record in records:
+                self._log.add(record)
             at = records[-1].offset + 1
 
     async def _handle(self, call: HandlerCall) -> None:
@@ -84,7 +84,7 @@ class ScheduleExecutor(TaskExecutor):
         """Append the next run if it is due. If not, wait for that or for another event."""
         now = EPOCH + self._cluster.clock.now_ms() * MILLISECOND
         last = self._log.last
-        if last is None or last.times != str(self._schedule.times) or last.due > now + CLOCKS_DIFFER:
+        if last is None or last.times != str(self._schedule.times) or last.due > now + MAX_CLOCK_SKEW:
             await self._append(self._log.start(self._schedule, now))
             return
         due = self._schedule.next_run(last.due, now)
@@ -99,6 +99,6 @@ class ScheduleExecutor(TaskExecutor):
     async def _append(self, record: NewRecord) -> None:
         logs, topic = self._cluster.logs, self._route.topic
         self._last = await (await logs.send(topic, 0, record))
-        if self._last - self._first > 2 * KEPT:
-            self._first = self._last - KEPT
+        if self._last - self._first > 2 * RETAINED_RUNS:
+            self._first = self._last - RETAINED_RUNS
             await logs.delete_before(topic, 0, self._first)

@@ -146,17 +146,17 @@ class SdkCluster:
         except BrokerError as error:
             if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
-            await self._widen(name, partitions, like)
+            await self._add_partitions(name, partitions, like)
             if (await self._admin.topics([name]))[0].max_message_bytes < limit and size:
                 await self._admin.alter_topic_configs(name, set_=size)
 
-    async def _widen(self, name: str, partitions: int, like: str | None) -> None:
-        found = len((await self._admin.topics([name]))[0].partitions)
-        if found >= partitions:
+    async def _add_partitions(self, name: str, partitions: int, like: str | None) -> None:
+        current = len((await self._admin.topics([name]))[0].partitions)
+        if current >= partitions:
             return
         log.warning(
             "%s has %d partitions instead of %d now. Keys have moved: newer records may overtake those that wait in %s",
-            *(like, partitions, found, name),
+            *(like, partitions, current, name),
         )
         try:
             await self._admin.create_partitions(name, partitions)

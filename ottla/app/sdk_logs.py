@@ -67,8 +67,8 @@ class SdkLogReader:
             if self._error is not None:
                 raise self._error
             await self._arrived.wait()
-        found, self._records = self._records, deque()
-        return found
+        records, self._records = self._records, deque()
+        return records
 
     def close(self) -> None:
         """Stop following the partition."""
@@ -86,8 +86,8 @@ class SdkLogs:
         self.config = self._view.config
         self.producer = self._new_producer()
         self._consumer = self._new_consumer()
-        self._tails: dict[TopicPartition, SdkLogReader] = {}
-        self._some = asyncio.Event()
+        self._readers: dict[TopicPartition, SdkLogReader] = {}
+        self._has_readers = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     def _new_producer(self, compression: CompressionName = "none") -> Producer:
@@ -114,6 +114,7 @@ class SdkLogs:
         except BaseException:
             await self.producer.stop()
             raise
+        # No task group: the task outlives this call, and gives its errors to the readers. `close` awaits it.
         self._task = asyncio.get_running_loop().create_task(self._follow())
 
     async def close(self) -> None:
@@ -163,8 +164,8 @@ class SdkLogs:
 
     async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
         """Return the offsets after the last records of several partitions."""
-        found = await find_offsets(self._view, dict.fromkeys(partitions, OffsetSpec.LATEST))
-        return {where: found[where].offset for where in partitions}
+        offsets = await find_offsets(self._view, dict.fromkeys(partitions, OffsetSpec.LATEST))
+        return {where: offsets[where].offset for where in partitions}
 
     async def _offset(self, topic: str, partition: int, spec: OffsetSpec) -> int:
         where = TopicPartition(topic, partition)
@@ -173,14 +174,14 @@ class SdkLogs:
     def follow(self, topic: str, partition: int, start: int | None = None) -> SdkLogReader:
         """Return a reader for new records, from an offset on."""
         where = TopicPartition(topic, partition)
-        tail = self._tails[where] = SdkLogReader(self, where, "earliest" if start is None else start)
-        self._assign(tail.next)
-        return tail
+        reader = self._readers[where] = SdkLogReader(self, where, "earliest" if start is None else start)
+        self._assign(reader.next)
+        return reader
 
-    def forget(self, tail: SdkLogReader) -> None:
+    def forget(self, reader: SdkLogReader) -> None:
         """Remove a closed reader."""
-        if self._tails.get(tail.where) is tail:
-            del self._tails[tail.where]
+        if self._readers.get(reader.where) is reader:
+            del self._readers[reader.where]
             self._assign()
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
@@ -188,16 +189,16 @@ class SdkLogs:
         await self._admin.delete_records(topic, partition, offset)
 
     def _assign(self, start: Start = "earliest") -> None:
-        self._consumer.assign(self._tails, start=start)
-        if self._tails:
-            self._some.set()
+        self._consumer.assign(self._readers, start=start)
+        if self._readers:
+            self._has_readers.set()
         else:
-            self._some.clear()
+            self._has_readers.clear()
 
     async def _follow(self) -> None:
         loop, outage, failures = asyncio.get_running_loop(), Outage("the retry logs cannot be read"), 0
         while True:
-            await self._some.wait()
+            await self._has_readers.wait()
             try:
                 if failures == POLL_FAILURES_MAX:
                     await self._replace_consumer()
@@ -205,24 +206,24 @@ class SdkLogs:
                 failures = 0
             except BaseException as error:
                 if not is_outage(error):
-                    for tail in self._tails.values():
-                        tail.fail(error)
+                    for reader in self._readers.values():
+                        reader.fail(error)
                     if isinstance(error, asyncio.CancelledError):
                         raise
                 failures = min(failures + 1, POLL_FAILURES_MAX)
                 await asyncio.sleep(outage.failed(error, loop.time()))
             else:
                 for record in records:
-                    found = self._tails.get(TopicPartition(record.topic, record.partition))
-                    if found is not None:
-                        found.take(record)
+                    follower = self._readers.get(TopicPartition(record.topic, record.partition))
+                    if follower is not None:
+                        follower.take(record)
 
     async def _replace_consumer(self) -> None:
         """Continue with a new consumer, because the old one may have stopped working."""
         await self._consumer.stop()
         self._consumer = self._new_consumer()
-        for count, tail in enumerate(self._tails.values(), 1):
-            self._consumer.assign(list(self._tails)[:count], start=tail.next)
+        for count, reader in enumerate(self._readers.values(), 1):
+            self._consumer.assign(list(self._readers)[:count], start=reader.next)
         await self._consumer.start()
 
 

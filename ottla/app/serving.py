@@ -62,22 +62,22 @@ class AppRunner:
         self._cluster = cluster
         self._beside = plan.beside
         self._process = process
-        self.answers = ValuePublisher(cluster, plan.encoders)
-        self.questions = RequestReply(cluster, plan.group, self.answers)
+        self.publisher = ValuePublisher(cluster, plan.encoders)
+        self.requests = RequestReply(cluster, plan.group, self.publisher)
         self._lifespan = plan.lifespan()
         memory = BufferMemory(plan.max_buffer_bytes - fetch_bytes(plan.max_buffer_bytes))
         limiters = Limiters(plan.max_concurrency, cluster.clock)
-        suffixes = dict.fromkeys(each.suffix for each in plan.subscriptions)
+        suffixes = dict.fromkeys(subscription.suffix for subscription in plan.subscriptions)
         self.workers = [
             GroupWorker(
-                plan.group + suffix,
-                [each for each in plan.subscriptions if each.suffix == suffix],
-                plan.middleware,
-                cluster,
-                self.answers,
-                Drain(plan.drain_s, process is not None),
-                memory,
-                limiters,
+                group=plan.group + suffix,
+                subscriptions=[subscription for subscription in plan.subscriptions if subscription.suffix == suffix],
+                middleware=plan.middleware,
+                cluster=cluster,
+                publisher=self.publisher,
+                drain=Drain(plan.drain_s, process is not None),
+                memory=memory,
+                limiters=limiters,
             )
             for suffix in suffixes
         ]
@@ -99,8 +99,10 @@ class AppRunner:
         except BaseException:
             await self._cluster.close()
             raise
+        # This task holds the app's task group, which outlives this call. `stop` awaits it.
         self._work = asyncio.get_running_loop().create_task(self._run())
         self._work.add_done_callback(self._log_failure)
+        # This task only waits for events, and is cancelled below.
         begun = asyncio.get_running_loop().create_task(self._begun())
         try:
             await asyncio.wait((self._work, begun), return_when=asyncio.FIRST_COMPLETED)
@@ -115,8 +117,8 @@ class AppRunner:
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             beside = [
-                tasks.create_task(through_outages("work beside the app is interrupted", each.run))
-                for each in self._beside
+                tasks.create_task(through_outages("work beside the app is interrupted", work.run))
+                for work in self._beside
             ]
             workers = [tasks.create_task(worker.run()) for worker in self.workers]
             await (asyncio.wait(workers) if workers else self._stopping.wait())
@@ -124,8 +126,8 @@ class AppRunner:
                 task.cancel()
 
     async def _begun(self) -> None:
-        for each in self.workers:
-            await each.begun.wait()
+        for worker in self.workers:
+            await worker.begun.wait()
 
     def _log_failure(self, work: "asyncio.Task[None]") -> None:
         """Log the error at once, because an app that runs next to other code may check its state much later."""
@@ -155,6 +157,7 @@ class AppRunner:
 
     async def until(self, stopped: asyncio.Event) -> None:
         """Wait until the event is set or the app fails; `stop` then raises the error."""
+        # This task only waits for the event, and is cancelled below.
         waiting = asyncio.get_running_loop().create_task(stopped.wait())
         await asyncio.wait((self._task, waiting), return_when=asyncio.FIRST_COMPLETED)
         waiting.cancel()
@@ -163,12 +166,13 @@ class AppRunner:
         """Let running handlers finish, and commit. Raises the error that stopped the app, if any."""
         self._stopping.set()
         if not self._task.done():
-            for each in self.workers:
-                each.stop()
+            for worker in self.workers:
+                worker.stop()
+        # This task only waits for events, and is cancelled below.
         drained = asyncio.get_running_loop().create_task(self._drained())
         await asyncio.wait((self._task, drained), return_when=asyncio.FIRST_COMPLETED)
         drained.cancel()
-        is_late = any(each.partitions.is_late for each in self.workers) or has_running_threads()
+        is_late = any(worker.partitions.is_late for worker in self.workers) or has_running_threads()
         if is_late and self._process is not None:
             log.warning("group %s: the process ends with code 1, because a handler cannot be stopped", self._group)
             # Other workers get the partitions of late handlers only after this process has ended.
@@ -181,18 +185,18 @@ class AppRunner:
             try:
                 await self._lifespan.__aexit__(None, None, None)
             finally:
-                await self.questions.stop()
+                await self.requests.stop()
                 await self._disconnect()
 
     @property
     def counts(self) -> list[HandlerCounts]:
         """The handlers' counters and gauges. Other threads may call it."""
-        return [counts for each in self.workers for counts in each.partitions.counts]
+        return [counts for worker in self.workers for counts in worker.partitions.counts]
 
     @property
     def lags(self) -> list[PartitionLag]:
         """The lag of each partition. Other threads may call it."""
-        return [lag for each in self.workers for lag in each.lags]
+        return [lag for worker in self.workers for lag in worker.lags]
 
     async def _disconnect(self) -> None:
         try:
@@ -203,8 +207,8 @@ class AppRunner:
             log.warning("group %s has stopped while the cluster was unavailable: %r", self._group, error)
 
     async def _drained(self) -> None:
-        for each in self.workers:
-            await each.partitions.drained.wait()
+        for worker in self.workers:
+            await worker.partitions.drained.wait()
 
     async def _leave_lifespan(self) -> None:
         """Clean up as far as possible while handlers are still running."""
@@ -221,7 +225,7 @@ class AppRunner:
             return FAILED
         if self.is_stopping:
             return Health(live=True, ready=False, reason="it is stopping")
-        reasons = [each.trouble for each in self.workers if each.trouble]
+        reasons = [worker.trouble for worker in self.workers if worker.trouble]
         return Health(live=True, ready=not reasons, reason="; ".join(reasons))
 
 

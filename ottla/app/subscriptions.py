@@ -23,16 +23,16 @@ _FLAGS = {"a": re.ASCII, "i": re.IGNORECASE, "m": re.MULTILINE, "s": re.DOTALL, 
 
 
 class HandlerSettings(NamedTuple):
-    """Settings that all handlers of a topic share. step: the topic's position among the retry topics, if it is a retry
-    topic. schedule: that of a function, if the topic contains its runs.
-    """
+    """Settings that all handlers of a topic share."""
 
     retry: Retry
     concurrency: int
     ack: Ack
     batch: int
     step: RetryTopicStep | None = None
+    """The topic's position among the retry topics, if the handler has any."""
     schedule: Schedule | None = None
+    """The schedule of a function, if the topic contains its runs."""
     limits: CallLimits = CallLimits()
     dead_letter_expired: bool = False
 
@@ -46,43 +46,43 @@ class HandlerSettings(NamedTuple):
 
 
 class HandlerSubscription(NamedTuple):
-    """A handler and its topics. answers_to: the topic for return values, "" for none. reply_topics: where requests may
-    have them sent, None if the handler does not reply.
-    """
+    """A handler and its topics."""
 
     topics: Sequence[str | re.Pattern[str]]
     handler: Handler | BatchHandler
     settings: HandlerSettings
     filter: Filter | None
-    answers_to: str
+    result_topic: str
+    """The topic for return values; "" for none."""
     suffix: str = ""
     """The suffix of the group id: each retry topic has its own group."""
     reply_topics: re.Pattern[str] | None = None
+    """The topics that requests may name for their replies; None if the handler does not reply."""
 
     def takes(self, topic: str) -> bool:
         """Return whether the handler subscribes to the topic. Patterns do not match an app's internal topics."""
         return any(
-            topic == each
-            if isinstance(each, str)
-            else each.fullmatch(topic) is not None and not topic.endswith(topic_names.SUFFIXES)
-            for each in self.topics
+            topic == subscribed
+            if isinstance(subscribed, str)
+            else subscribed.fullmatch(topic) is not None and not topic.endswith(topic_names.SUFFIXES)
+            for subscribed in self.topics
         )
 
 
 def subscribed_topics(subscriptions: Sequence[HandlerSubscription]) -> Sequence[str] | re.Pattern[str]:
     """Return all topics of an app. Raises AppError if its patterns do not fit into one."""
-    topics = [each for listening in subscriptions for each in listening.topics]
-    plain = list(dict.fromkeys(each for each in topics if isinstance(each, str)))
-    patterns = [_with_flags(each) for each in topics if isinstance(each, re.Pattern)]
+    topics = [topic for subscription in subscriptions for topic in subscription.topics]
+    plain = list(dict.fromkeys(topic for topic in topics if isinstance(topic, str)))
+    patterns = [_with_flags(topic) for topic in topics if isinstance(topic, re.Pattern)]
     if not patterns:
         return plain
-    numbered = [each for each in topics if isinstance(each, re.Pattern) and each.groups][1:]
+    numbered = [topic for topic in topics if isinstance(topic, re.Pattern) and topic.groups][1:]
     if shifted := next((pattern for pattern in numbered if re.search(r"\\[1-9]", pattern.pattern)), None):
         raise AppError(
             f"the pattern {shifted.pattern} refers to a group by number, which changes when the app's patterns are "
             "combined: name the group, as in (?P<name>...) and (?P=name)"
         )
-    own = "|".join(re.escape(each) for each in topic_names.SUFFIXES)
+    own = "|".join(re.escape(suffix) for suffix in topic_names.SUFFIXES)
     of_patterns = f"(?!.*(?:{own})$)(?:{'|'.join(patterns)})"
     try:
         return re.compile("|".join([*map(re.escape, plain), of_patterns]))
@@ -100,29 +100,33 @@ def _with_flags(pattern: re.Pattern[str]) -> str:
 
 def subscriptions_of(topic: str, subscriptions: Sequence[HandlerSubscription]) -> Sequence[HandlerSubscription]:
     """Return the handlers of a topic. Raises AppError if their settings differ."""
-    takers = [each for each in subscriptions if each.takes(topic)]
-    if any(each.settings != takers[0].settings for each in takers):
-        names = ", ".join(each.handler.name for each in takers)
+    matching = [subscription for subscription in subscriptions if subscription.takes(topic)]
+    if any(subscription.settings != matching[0].settings for subscription in matching):
+        names = ", ".join(subscription.handler.name for subscription in matching)
         raise AppError(
             f"{names} all listen to {topic}: give them the same options, except filter, to, reply and timeout"
         )
-    if len(takers) > 1 and takers[0].settings.batch:
-        names = " and ".join(each.handler.name for each in takers)
+    if len(matching) > 1 and matching[0].settings.batch:
+        names = " and ".join(subscription.handler.name for subscription in matching)
         raise AppError(f"{names} are both batch handlers of {topic}: a topic can have only one")
-    return takers
+    return matching
 
 
-def check_reachable(listening: HandlerSubscription, earlier: Sequence[HandlerSubscription]) -> None:
+def check_reachable(subscription: HandlerSubscription, earlier: Sequence[HandlerSubscription]) -> None:
     """Raise AppError if an earlier handler gets all records that this one wants from one of its topics."""
     for other in earlier:
-        if other.filter not in (None, listening.filter):
+        if other.filter not in (None, subscription.filter):
             continue
-        for topic in listening.topics:
-            if other.takes(topic) if isinstance(topic, str) else any(_includes(it, topic) for it in other.topics):
+        for topic in subscription.topics:
+            if (
+                other.takes(topic)
+                if isinstance(topic, str)
+                else any(_includes(earlier_topic, topic) for earlier_topic in other.topics)
+            ):
                 raise AppError(
-                    f"{listening.handler.name} would never get a record of {topic}, because {other.handler.name} gets "
-                    "them first and each record goes to one handler. Give them different filters, call both from one "
-                    "handler, or put one into an app with another group"
+                    f"{subscription.handler.name} would never get a record of {topic}, because {other.handler.name} "
+                    "gets them first and each record goes to one handler. Give them different filters, call both from "
+                    "one handler, or put one into an app with another group"
                 )
 
 
@@ -138,9 +142,9 @@ def _includes(topic: str | re.Pattern[str], pattern: re.Pattern[str]) -> bool:
     return bool(has_prefix) and topic.flags == pattern.flags
 
 
-def check_subscriptions(listening: HandlerSubscription) -> None:
+def check_subscriptions(subscription: HandlerSubscription) -> None:
     """Check a subscription. Raises AppError for invalid settings."""
-    settings, name = listening.settings, listening.handler.name
+    settings, name = subscription.settings, subscription.handler.name
     if settings.concurrency < 1:
         raise AppError(f"{name}: concurrency={settings.concurrency}; it must be at least 1")
     if not 0 <= settings.batch <= BATCH_MAX:
@@ -151,21 +155,21 @@ def check_subscriptions(listening: HandlerSubscription) -> None:
         )
     if settings.batch and settings.limits != CallLimits():
         raise AppError(f"{name}: rate_limit=, max_concurrency= and priority= do not work with batches")
-    if settings.batch and (listening.filter is not None or listening.answers_to or listening.reply_topics):
+    if settings.batch and (subscription.filter is not None or subscription.result_topic or subscription.reply_topics):
         raise AppError(f"{name}: filter=, to= and reply= do not work with batches")
 
 
-def with_retry_topics(listening: HandlerSubscription, retry: RetryTopics) -> list[HandlerSubscription]:
+def with_retry_topics(subscription: HandlerSubscription, retry: RetryTopics) -> list[HandlerSubscription]:
     """Return the subscriptions to a topic and its retry topics. Raises AppError if that is not supported."""
-    name = listening.handler.name
-    if listening.settings.batch:
+    name = subscription.handler.name
+    if subscription.settings.batch:
         raise AppError(f"{name}: RetryTopics does not work with batches; use single records, or Retry")
-    found = []
-    for topic in listening.topics:
+    subscriptions = []
+    for topic in subscription.topics:
         if not isinstance(topic, str):
             raise AppError(f"{name}: RetryTopics needs topic names, not patterns")
         for number, suffix in enumerate(retry.suffixes):
             once = Retry(attempts=1, non_retryable=retry.non_retryable, outage_timeout="0s")
-            settings = listening.settings._replace(retry=once, step=RetryTopicStep(retry, topic, number))
-            found.append(listening._replace(topics=[topic + suffix], settings=settings, suffix=suffix))
-    return found
+            settings = subscription.settings._replace(retry=once, step=RetryTopicStep(retry, topic, number))
+            subscriptions.append(subscription._replace(topics=[topic + suffix], settings=settings, suffix=suffix))
+    return subscriptions

@@ -20,6 +20,7 @@ class TaskExecutor(ABC):
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Completes with an exception if this executor fails because of an internal error."""
         self._cancellation = Cancellation()
+        # No task group: it would wait for a handler that ignores its cancellation. `drain` awaits the task.
         self._task = asyncio.get_running_loop().create_task(self.work(), context=self._cancellation.context())
         self._task.add_done_callback(self._ended)
 

@@ -59,12 +59,12 @@ class GroupWorker:
         subscriptions: Sequence[HandlerSubscription],
         middleware: Sequence[Middleware],
         cluster: ClusterPort,
-        answers: ValuePublisher,
+        publisher: ValuePublisher,
         drain: Drain,
         memory: BufferMemory,
         limiters: Limiters,
     ) -> None:
-        for topic in (each for listening in subscriptions for each in listening.topics):
+        for topic in (topic for subscription in subscriptions for topic in subscription.topics):
             if isinstance(topic, str):
                 subscriptions_of(topic, subscriptions)
         self._group = group
@@ -72,9 +72,17 @@ class GroupWorker:
         self._cluster = cluster
         self._memory = memory
         self._largest = 64 << 10
-        self._commits = CommitSchedule([each.settings.ack for each in subscriptions])
+        self._commits = CommitSchedule([subscription.settings.ack for subscription in subscriptions])
         self.partitions = PartitionWorkers(
-            *(group, subscriptions, middleware, cluster, answers), self._commits, drain, memory, limiters
+            group=group,
+            subscriptions=subscriptions,
+            middleware=middleware,
+            cluster=cluster,
+            publisher=publisher,
+            commits=self._commits,
+            drain=drain,
+            memory=memory,
+            limiters=limiters,
         )
         self._ends: Mapping[TopicPartition, int] = {}
         self._member: ConsumerPort
@@ -102,18 +110,18 @@ class GroupWorker:
             return f"group {self._group} has not assigned partitions yet"
         if not self._member.is_connected:
             return f"group {self._group} does not respond"
-        failing = [each.handler for each in self.partitions.counts if each.is_outage]
+        failing = [counts.handler for counts in self.partitions.counts if counts.is_outage]
         return f"outage: {', '.join(failing)} fails for many keys" if failing else ""
 
     @property
     def lags(self) -> list[PartitionLag]:
         """The lag of each partition, as of the last LAG_S seconds. Other threads may call it."""
-        found, ends = [], self._ends
-        for where, each in self.partitions.all.items():
-            state = each.worker.state
+        lags, ends = [], self._ends
+        for where, owned in self.partitions.all.items():
+            state = owned.worker.state
             if state is not None and where in ends:
-                found.append(PartitionLag(self._group, *where, max(0, ends[where] - state.offset)))
-        return found
+                lags.append(PartitionLag(self._group, *where, max(0, ends[where] - state.offset)))
+        return lags
 
     async def _work(self) -> None:
         """Join the group and process records until `stop`."""
@@ -123,7 +131,7 @@ class GroupWorker:
             if joined and not self._stopping.is_set():
                 self.begun.set()
                 await run_until_first_ends(
-                    *(self._take_part(), self._commit_regularly(), self._find_ends_regularly()),
+                    *(self._poll_until_stopping(), self._commit_regularly(), self._find_ends_regularly()),
                     *(self._report_waits(), self._raise_failure()),
                 )
             if not self._stopping.is_set():
@@ -150,10 +158,10 @@ class GroupWorker:
         await self._stopping.wait()
 
     async def _make_topics(self) -> None:
-        steps = [each.settings.step for each in self._subscriptions]
+        steps = [subscription.settings.step for subscription in self._subscriptions]
         if None in steps:
             await self._cluster.make_topic(self.partitions.dead_letters.topic, None)
-        for schedule in (each.settings.schedule for each in self._subscriptions):
+        for schedule in (subscription.settings.schedule for subscription in self._subscriptions):
             if schedule is not None:
                 await self._cluster.make_topic(topic_names.schedule(self._group, schedule.name), None)
         for step in steps:
@@ -161,12 +169,12 @@ class GroupWorker:
                 for suffix in (*step.retry.suffixes[1:], step.retry.dlt_topic_suffix):
                     await self._cluster.make_topic(step.topic + suffix, step.topic)
 
-    async def _take_part(self) -> None:
+    async def _poll_until_stopping(self) -> None:
         loop, outage = asyncio.get_running_loop(), Outage(f"group {self._group} gets no records")
         failures = 0
         while not self._stopping.is_set():
             try:
-                await self._feed_some()
+                await self._poll_once()
                 failures = 0
             except BaseException as error:
                 failures += 1
@@ -179,15 +187,15 @@ class GroupWorker:
     async def _raise_failure(self) -> None:
         await self.partitions.failed
 
-    async def _feed_some(self) -> None:
+    async def _poll_once(self) -> None:
         full = self.partitions.are_full()
-        most = min(MAX_RECORDS_PER_STEP, self._memory.records(self._largest))
+        max_records = min(MAX_RECORDS_PER_STEP, self._memory.records(self._largest))
         # A paused partition must be resumed soon after it has room again.
         timeout_s = 2 * FULL_S if self.partitions.paused else POLL_S
-        found = await self._member.poll_partitions(0 if full else timeout_s, 0 if full else most)
-        if found:
-            self._largest = max(len(each.value or b"") for _, records in found for each in records)
-        self.partitions.feed(found)
+        polled = await self._member.poll_partitions(0 if full else timeout_s, 0 if full else max_records)
+        if polled:
+            self._largest = max(len(record.value or b"") for _, records in polled for record in records)
+        self.partitions.feed(polled)
         polled_s = asyncio.get_running_loop().time()
         while not self._stopping.is_set() and self.partitions.are_full():
             await asyncio.sleep(FULL_S)
@@ -198,8 +206,8 @@ class GroupWorker:
     async def _report_waits(self) -> None:
         """Report what somebody may wait for without knowing it."""
         await asyncio.sleep(MISSING_S)
-        topics = dict.fromkeys(each for listening in self._subscriptions for each in listening.topics)
-        names = [each for each in topics if isinstance(each, str)]
+        topics = dict.fromkeys(topic for subscription in self._subscriptions for topic in subscription.topics)
+        names = [topic for topic in topics if isinstance(topic, str)]
         await through_outages(
             f"group {self._group} cannot check its topics",
             lambda: report_missing_topics(self._group, names, self._cluster),

@@ -10,10 +10,17 @@ from ottla.common.durations import Duration, seconds
 class Ack:
     """Configures when the offsets of processed records are committed.
 
-    Ack() commits twice a second, Ack(records=1) after each record, Ack(records=100) after a hundred, Ack(every="5s") at
-    that interval. With Ack(manual=True) a record is processed when the handler settles its Acknowledgment. Offsets are
-    always committed when a partition is revoked. After a crash, records that were processed since the last commit are
-    processed again. Raises AppError and DurationError.
+    Offsets are always committed when a partition is revoked. After a crash, records that were processed since the last
+    commit are processed again.
+
+    Args:
+        records: Commit after this many records; 0 commits only by time.
+        every: The longest time between two commits.
+        manual: A record counts as processed only when the handler settles its `Acknowledgment`.
+
+    Raises:
+        AppError: An option is invalid.
+        DurationError: `every` is not a duration.
     """
 
     records: int = 0

@@ -24,7 +24,14 @@ class Acknowledgment:
         self._settle(None)
 
     def nack(self, after: Duration | None = None) -> None:
-        """Retry the record, as if the handler had raised RetryLater(after). Raises DurationError."""
+        """Retry the record, as if the handler had raised `RetryLater(after)`.
+
+        Args:
+            after: The delay; by default the backoff of the handler's `Retry`.
+
+        Raises:
+            DurationError: The delay is invalid.
+        """
         self._settle(RetryLater(after))
 
     @property

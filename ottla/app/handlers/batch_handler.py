@@ -92,7 +92,7 @@ class BatchHandler:
         if self._payloads:
             given[self._payloads] = payloads
         if self._messages:
-            given[self._messages] = [each for place, each in enumerate(messages) if place not in undecodable]
+            given[self._messages] = [message for place, message in enumerate(messages) if place not in undecodable]
         if payloads:
             await self._function.call(given, {}, _raise if len(payloads) > 1 else None)
 
@@ -110,9 +110,9 @@ def spread(error: BaseException, count: int) -> Sequence[BaseException | None]:
         if count > 1:
             return [WholeBatchError(error)] * count
         return [None if drops(error) else error] * count
-    found: list[BaseException | None] = [None] * count
+    errors: list[BaseException | None] = [None] * count
     for place in places:
-        found[place] = error
+        errors[place] = error
     if isinstance(failed, int):
-        found[failed + 1 :] = [Untried()] * (count - failed - 1)
-    return found
+        errors[failed + 1 :] = [Untried()] * (count - failed - 1)
+    return errors

@@ -18,18 +18,18 @@ class Depends(NamedTuple):
 
     ```python
     async def connection() -> AsyncIterator[Connection]:
-        async with pool.acquire() as found:
-            yield found
+        async with pool.acquire() as connection:
+            yield connection
 
     async def charge(order: Order, db: Annotated[Connection, Depends(connection)]) -> None: ...
     ```
-
-    dependency: a plain or async function or generator, which may have such parameters itself. The code after a `yield`
-    runs after the handler; if the handler fails, its exception is raised at the `yield` first. Plain functions run in
-    threads.
     """
 
     dependency: Callable[..., Any]
+    """A plain or async function or generator, which may have such parameters itself. The code after a `yield` runs
+    after the handler; if the handler fails, its exception is raised at the `yield` first. Plain functions run in
+    threads.
+    """
 
 
 class _Kind(Enum):
@@ -81,23 +81,23 @@ class Dependencies:
     Each factory runs once per call, even if several parameters need it. The order is determined in the constructor.
     """
 
-    def __init__(self, wanted: Sequence[tuple[str, Any, bool]], provided: Collection[type]) -> None:
+    def __init__(self, declared: Sequence[tuple[str, Any, bool]], provided: Collection[type]) -> None:
         """wanted: the result of `parameters`. provided: types whose values the caller supplies to factories.
 
         Raises AppError with the name of a factory's parameter that nothing provides.
         """
         self._provided = provided
         self._steps: dict[Any, _Step] = {}
-        self._wanted = {
+        self._injected = {
             name: self._plan(factory, ())
-            for name, annotation, _ in wanted
+            for name, annotation, _ in declared
             if (factory := _factory(annotation)) is not None
         }
-        self.names = frozenset(self._wanted)
-        """The names of the injected parameters. If there are none, `made` need not be called."""
+        self.names = frozenset(self._injected)
+        """The names of the injected parameters. If there are none, `resolved` need not be called."""
 
     @asynccontextmanager
-    async def made(self, provided: Mapping[type, Any]) -> AsyncIterator[Mapping[str, Any]]:
+    async def resolved(self, provided: Mapping[type, Any]) -> AsyncIterator[Mapping[str, Any]]:
         """Provide the injected parameters by name while the function runs. Raises the exceptions of factories."""
         values: dict[Any, Any] = {**provided}
         failure: BaseException | None = None
@@ -105,7 +105,7 @@ class Dependencies:
             for key, step in self._steps.items():
                 values[key] = await step.make(values, ends)
             try:
-                yield {name: values[key] for name, key in self._wanted.items()}
+                yield {name: values[key] for name, key in self._injected.items()}
             except BaseException as error:
                 failure = error
                 raise
@@ -128,7 +128,7 @@ class Dependencies:
                 elif annotation in self._provided:
                     arguments.append((parameter, annotation))
                 elif not has_default:
-                    known = ", ".join(each.__name__ for each in self._provided)
+                    known = ", ".join(kind.__name__ for kind in self._provided)
                     raise AppError(
                         f"{name}, parameter {parameter}: nothing provides it; annotate it with Depends or with one of "
                         f"these: {known}"
@@ -141,5 +141,5 @@ def _factory(annotation: Any) -> Callable[..., Any] | None:
     """Return the factory of `Annotated[T, Depends(factory)]`, if any."""
     if typing.get_origin(annotation) is not typing.Annotated:
         return None
-    found = (getattr(each, "dependency", None) for each in annotation.__metadata__)
-    return next((each for each in found if callable(each)), None)
+    factories = (getattr(marker, "dependency", None) for marker in annotation.__metadata__)
+    return next((factory for factory in factories if callable(factory)), None)

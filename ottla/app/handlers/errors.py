@@ -33,15 +33,20 @@ class ReplyError(OttlaError):
 
 
 class RetryLater(Exception):  # noqa: N818 - it is a request, not an error
-    """Retries the record later: `raise RetryLater("30s")`. Without a time, the backoff of the handler's Retry
-    applies.
+    """Retries the record later: `raise RetryLater("30s")`.
+
+    Args:
+        after: Seconds, a timedelta, or text such as "30s"; at most 366 days. By default the backoff of the handler's
+            `Retry` applies.
+
+    Raises:
+        DurationError: The delay is invalid.
     """
 
     after_ms: int | None = None
     """The default is for subclasses that do not call `__init__`."""
 
     def __init__(self, after: Duration | None = None) -> None:
-        """after: seconds, a timedelta, or "200ms", "30s", "5m", "1h"; at most 366 days. Raises DurationError."""
         super().__init__("" if after is None else f"after {after}")
         self.after_ms = None if after is None else delay_ms(after, "RetryLater(after)")
 
@@ -57,13 +62,19 @@ class DeadLetter(Exception):  # noqa: N818 - as above
 class PartialFailure(Exception):  # noqa: N818 - as above
     """Reports that some records of a batch have failed. `raise PartialFailure(3)`: the fourth has failed, and those
     after it were not processed. `raise PartialFailure([1, 4])`: only these have failed. All others are processed.
+
+    Args:
+        failed: One index in the batch, from 0, or several.
+        reason: A text for the log and the dead letters.
+
+    Raises:
+        TypeError: An index is not an integer.
     """
 
     failed: int | tuple[int, ...] | None = None
     """The default is for subclasses that do not call `__init__`: they name no record."""
 
     def __init__(self, failed: int | Sequence[int], reason: str = "") -> None:
-        """failed: indexes in the batch, from 0. reason: for the log and the dead letters. Raises TypeError."""
         super().__init__(reason or f"{failed} of the batch")
         self.failed = failed if isinstance(failed, int) else tuple(map(index, failed))
 

@@ -36,11 +36,11 @@ class Function:
         if is_generator(function):
             raise self._generator_error()
         check_atomic(function, self.name)
-        wanted = parameters(function, self.name)
-        self._dependencies = Dependencies(wanted, provided)
+        declared = parameters(function, self.name)
+        self._dependencies = Dependencies(declared, provided)
         self.parameters = [
             (name, annotation)
-            for name, annotation, has_default in wanted
+            for name, annotation, has_default in declared
             if not has_default and name not in self._dependencies.names
         ]
         """The names and annotations of the parameters that the caller supplies."""
@@ -60,8 +60,8 @@ class Function:
         return limited(self.name, work, self._timeout_s, in_thread=not self._is_async)
 
     async def _call(self, given: Mapping[str, Any], provided: Mapping[type, Any], dropped: WhenDropped | None) -> Any:
-        async with self._dependencies.made(provided) as made:
-            return await self._result({**given, **made}, dropped)
+        async with self._dependencies.resolved(provided) as injected:
+            return await self._result({**given, **injected}, dropped)
 
     async def _result(self, given: Mapping[str, Any], dropped: WhenDropped | None) -> Any:
         try:

@@ -51,11 +51,15 @@ class Handler:
         when_called: Callable[[int], None] | None,
         dropped: list[Drop],
     ) -> Any:
-        """Return the function's result, or None if it raises Drop. Raises PayloadError if the value cannot be
-        decoded.
+        """Return the function's result, or None if it raises Drop.
 
-        when_unsettled: called if the function has returned without settling its Acknowledgment. when_called: gets
-        the offset just before the function is called. dropped: gets the Drop.
+        Args:
+            when_unsettled: Is called if the function has returned without settling its Acknowledgment.
+            when_called: Gets the offset just before the function is called.
+            dropped: Collects the Drop.
+
+        Raises:
+            PayloadError: The value cannot be decoded.
         """
         given: dict[str, Any] = {}
         if self._decoder is not None:

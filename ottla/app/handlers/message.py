@@ -8,21 +8,22 @@ from ottla.retries.core.message_id import message_id
 
 
 class Message(NamedTuple):
-    """A record with its metadata. value: the undecoded value. attempt: the number of this call of the handler.
-
-    topic_id: changes when the topic is recreated. main_topic: in a retry topic, the topic that it belongs to.
-    """
+    """A record with its metadata."""
 
     topic: str
     partition: int
     offset: int
     key: bytes | None
     value: bytes | None
+    """The undecoded value."""
     headers: tuple[Header, ...]
     timestamp_ms: int
     attempt: int
+    """The number of this call of the handler, from 1."""
     topic_id: str = ""
+    """It changes when the topic is recreated."""
     main_topic: str = ""
+    """In a retry topic, the topic that it belongs to."""
 
     @property
     def id(self) -> str:
@@ -33,5 +34,9 @@ class Message(NamedTuple):
         return message_id(position, self.headers, self.main_topic)
 
     def header(self, name: str) -> bytes | None:
-        """Return the last header with this name, or None."""
-        return next((value for each, value in reversed(self.headers) if each == name), None)
+        """Return the value of the last header with a name, or None.
+
+        Args:
+            name: The header's name.
+        """
+        return next((value for key, value in reversed(self.headers) if key == name), None)

@@ -21,8 +21,8 @@ def check_type(what: str, value: object, expected: type | UnionType, solution: s
 
 def check_topics(topics: Sequence[object]) -> None:
     """Raise AppError unless each topic is a name or a pattern."""
-    for each in topics:
-        check_type("listen(topics)", each, str | re.Pattern, "names or compiled patterns: @app.listen('a', 'b')")
+    for topic in topics:
+        check_type("listen(topics)", topic, str | re.Pattern, "names or compiled patterns: @app.listen('a', 'b')")
 
 
 def check_filter(function: object) -> None:
@@ -39,9 +39,12 @@ def check_app(auto_offset_reset: object, drain_s: float, middleware: object, lif
     is_known = auto_offset_reset in ("earliest", "latest")
     check_option("App(auto_offset_reset)", auto_offset_reset, '"earliest" or "latest"', is_valid=is_known)
     check_option("App(drain_timeout)", drain_s, "at most 24 days", is_valid=drain_s <= DRAIN_MAX_S)
-    is_list = isinstance(middleware, Sequence) and all(callable(each) and not is_generator(each) for each in middleware)
+    is_list = isinstance(middleware, Sequence) and all(
+        callable(function) and not is_generator(function) for function in middleware
+    )
     check_option("App(middleware)", middleware, "a list of async functions without `yield`", is_valid=is_list)
-    for function in middleware if isinstance(middleware, Sequence) else ():
+    assert isinstance(middleware, Sequence), "`check_option` has raised otherwise"
+    for function in middleware:
         check_atomic(function, "a middleware")
     is_factory = lifespan is None or (callable(lifespan) and not is_generator(lifespan))
     check_option("App(lifespan)", lifespan, "a function with @contextlib.asynccontextmanager", is_valid=is_factory)

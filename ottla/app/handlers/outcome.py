@@ -30,39 +30,39 @@ def is_shutdown(error: BaseException) -> bool:
 
 def drops(error: BaseException) -> bool:
     """Return whether the exception discards the record."""
-    return all(isinstance(each, Drop) for each in _leaves(error))
+    return all(isinstance(leaf, Drop) for leaf in _leaves(error))
 
 
 def failure(error: BaseException, retry: Retry) -> Failure:
     """Return whether and when the record is retried. `asyncio.TaskGroup` wraps exceptions in a group: if one of them is
     not retryable, the record is not, and the longest requested delay counts.
     """
-    found = list(_leaves(error))
-    if any(isinstance(each, (DeadLetter, NoValueStoreError, *retry.non_retryable)) for each in found):
+    leaves = list(_leaves(error))
+    if any(isinstance(leaf, (DeadLetter, NoValueStoreError, *retry.non_retryable)) for leaf in leaves):
         return Failure(non_retryable=True)
-    if any(isinstance(each, PayloadError | ClaimCheckError) and not each.retriable for each in found):
+    if any(isinstance(leaf, PayloadError | ClaimCheckError) and not leaf.retriable for leaf in leaves):
         return Failure(undecodable=True)
-    delays_ms = [each.after_ms for each in found if isinstance(each, RetryLater) and each.after_ms is not None]
-    store_outage = all(isinstance(leaf, ClaimCheckError) for leaf in found)
+    delays_ms = [leaf.after_ms for leaf in leaves if isinstance(leaf, RetryLater) and leaf.after_ms is not None]
+    store_outage = all(isinstance(leaf, ClaimCheckError) for leaf in leaves)
     return Failure(after_ms=max(delays_ms, default=None), store_outage=store_outage)
 
 
 def batch_failure(error: BaseException, retry: Retry) -> Failure:
     """Return when a record is retried alone, after an exception that any record of its batch may have caused."""
-    found = failure(error, retry)
+    single = failure(error, retry)
     # These exceptions are about a record, so a delay does not help, and they are no sign of an outage.
-    is_final = found.non_retryable or drops(error)
-    return Failure(after_ms=0 if is_final else found.after_ms, in_batch=True, store_outage=found.store_outage)
+    is_final = single.non_retryable or drops(error)
+    return Failure(after_ms=0 if is_final else single.after_ms, in_batch=True, store_outage=single.store_outage)
 
 
 def reason(error: BaseException, *, non_retryable: bool) -> FailureReason:
     """Describe any exception for the log and the dead letter, with limited length and only text that can be encoded."""
-    found = list(_leaves(error))
-    if len(found) == 1:
-        name, message = _name(found[0]), _message(found[0])
+    leaves = list(_leaves(error))
+    if len(leaves) == 1:
+        name, message = _name(leaves[0]), _message(leaves[0])
     else:
-        parts = (f"{_name(each)}: {_message(each)}"[:MESSAGE_MAX] for each in found[:10])
-        name, message = _name(error), f"{len(found)} exceptions: {'; '.join(parts)}"
+        parts = (f"{_name(leaf)}: {_message(leaf)}"[:MESSAGE_MAX] for leaf in leaves[:10])
+        name, message = _name(error), f"{len(leaves)} exceptions: {'; '.join(parts)}"
     # A traceback has the paths of this machine, which would change the course of a simulation.
     trace = "" if IS_SIMULATED.get() else _printable(user_trace(error))[-TRACE_MAX:]
     return FailureReason(name[:MESSAGE_MAX], message[:MESSAGE_MAX], trace, non_retryable=non_retryable)
@@ -72,11 +72,11 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
     """Return the exceptions of a group, and of groups in it, in their order; or the exception itself."""
     pending = [error]
     while pending:
-        each = pending.pop()
-        if isinstance(each, BaseExceptionGroup):
-            pending.extend(reversed(each.exceptions))
+        current = pending.pop()
+        if isinstance(current, BaseExceptionGroup):
+            pending.extend(reversed(current.exceptions))
         else:
-            yield each
+            yield current
 
 
 def _name(error: BaseException) -> str:

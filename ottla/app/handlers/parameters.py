@@ -17,6 +17,6 @@ def parameters(function: Callable[..., Any], name: str) -> Sequence[tuple[str, A
     except NameError as error:
         raise AppError(f"{name}: {error}; import it where the handler is defined") from None
     return [
-        (each.name, hints.get(each.name, bytes), each.default is not inspect.Parameter.empty)
-        for each in inspect.signature(function).parameters.values()
+        (parameter.name, hints.get(parameter.name, bytes), parameter.default is not inspect.Parameter.empty)
+        for parameter in inspect.signature(function).parameters.values()
     ]

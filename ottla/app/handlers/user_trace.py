@@ -7,9 +7,9 @@ from pathlib import Path
 
 from ottla.errors import shortened
 
-_OURS = (
+_INTERNAL_PATHS = (
     "<frozen ",
-    *(str(Path(each).parent) for each in (importlib.__file__, asyncio.__file__)),
+    *(str(Path(file).parent) for file in (importlib.__file__, asyncio.__file__)),
     str(Path(__file__).parents[2]),
 )
 
@@ -19,7 +19,7 @@ def user_trace(error: BaseException) -> str:
     exceptions are shortened.
     """
     begins = error.__traceback__
-    while begins is not None and begins.tb_frame.f_code.co_filename.startswith(_OURS):
+    while begins is not None and begins.tb_frame.f_code.co_filename.startswith(_INTERNAL_PATHS):
         begins = begins.tb_next
     # A SyntaxError describes lines that did not run.
     if begins is None and not isinstance(error, SyntaxError):

@@ -83,12 +83,12 @@ def position_of_thread(thread_id: int) -> str:
 
 def _position(innermost: FrameType | None) -> str:
     """Return the handler that a thread executes, and its line. Outside of handlers, return the innermost function."""
-    found = frame = innermost
+    reported = frame = innermost
     while frame is not None and frame.f_code.co_filename != function.__file__:
-        found, frame = frame, frame.f_back
+        reported, frame = frame, frame.f_back
     if frame is None:
-        found = innermost
-    if found is None:
+        reported = innermost
+    if reported is None:
         return "an unknown function"
-    file, line = found.f_code.co_filename, found.f_lineno
-    return f"{found.f_code.co_qualname} ({file}:{line}: {linecache.getline(file, line).strip()})"
+    file, line = reported.f_code.co_filename, reported.f_lineno
+    return f"{reported.f_code.co_qualname} ({file}:{line}: {linecache.getline(file, line).strip()})"

@@ -19,14 +19,14 @@ class LongCalls:
 
     def check(self, running: Iterable[tuple[str, Message]], now_s: float) -> None:
         """Log the calls that have been running for five minutes. running: each with the name of its handler."""
-        found = {}
+        calls = {}
         for handler, message in running:
-            _, since_s = found[id(message)] = self._calls.get(id(message), (message, now_s))
+            _, since_s = calls[id(message)] = self._calls.get(id(message), (message, now_s))
             if now_s - since_s >= LONG_S:
-                found[id(message)] = (message, float("inf"))
+                calls[id(message)] = (message, float("inf"))
                 log.warning(
                     "%s has not finished with the record at %d in %s-%d after %d minutes. Later records with its key "
                     "wait. listen(timeout=...) limits a call",
                     *(handler, message.offset, message.topic, message.partition, LONG_S // 60),
                 )
-        self._calls = found
+        self._calls = calls

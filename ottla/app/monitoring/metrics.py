@@ -57,7 +57,7 @@ class HandlerCounts(msgspec.Struct):
         self.expired += other.expired
         self.hot_keys += other.hot_keys
         self.total_ns += other.total_ns
-        self.calls = [one + another for one, another in zip(self.calls, other.calls, strict=True)]
+        self.calls = [own + added for own, added in zip(self.calls, other.calls, strict=True)]
 
 
 class PartitionLag(NamedTuple):
@@ -81,9 +81,11 @@ class AppReport(msgspec.Struct):
 
 def summed(counts: Iterable[HandlerCounts], ended: Iterable[HandlerCounts] = ()) -> list[HandlerCounts]:
     """Add the counts of several processes by handler. ended: those of processes that have ended."""
-    found: dict[tuple[str, str], HandlerCounts] = {}
-    for each in counts:
-        found.setdefault((each.group, each.handler), HandlerCounts(each.group, each.handler)).add(each)
-    for each in ended:
-        found.setdefault((each.group, each.handler), HandlerCounts(each.group, each.handler)).add_past(each)
-    return list(found.values())
+    totals: dict[tuple[str, str], HandlerCounts] = {}
+    for process in counts:
+        totals.setdefault((process.group, process.handler), HandlerCounts(process.group, process.handler)).add(process)
+    for process in ended:
+        totals.setdefault((process.group, process.handler), HandlerCounts(process.group, process.handler)).add_past(
+            process
+        )
+    return list(totals.values())

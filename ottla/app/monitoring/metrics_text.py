@@ -11,20 +11,25 @@ LAST_BUCKET = 39
 """Nine minutes: handlers may be slow."""
 
 _HANDLER_METRICS: list[tuple[str, MetricKind, str, Callable[[HandlerCounts], float]]] = [
-    ("records_processed_total", COUNTER, "Records that a handler has finished.", lambda each: each.processed),
-    ("records_failed_total", COUNTER, "Attempts that raised an exception.", lambda each: each.failed),
-    ("records_retried_total", COUNTER, "Attempts after the first one of a record.", lambda each: each.retried),
+    ("records_processed_total", COUNTER, "Records that a handler has finished.", lambda counts: counts.processed),
+    ("records_failed_total", COUNTER, "Attempts that raised an exception.", lambda counts: counts.failed),
+    ("records_retried_total", COUNTER, "Attempts after the first one of a record.", lambda counts: counts.retried),
     (
         *("records_given_up_total", COUNTER),
         "Records that went to the dead letters, or to the next retry topic.",
-        lambda each: each.given_up,
+        lambda counts: counts.given_up,
     ),
-    ("records_filtered_total", COUNTER, "Records that no filter has accepted.", lambda each: each.filtered),
-    ("records_expired_total", COUNTER, "Records that had expired before their turn.", lambda each: each.expired),
+    ("records_filtered_total", COUNTER, "Records that no filter has accepted.", lambda counts: counts.filtered),
+    ("records_expired_total", COUNTER, "Records that had expired before their turn.", lambda counts: counts.expired),
     ("hot_keys_total", COUNTER, "Minutes in which one key filled a partition's read-ahead.", lambda it: it.hot_keys),
-    ("records_in_flight", GAUGE, "Records that handlers are working on.", lambda each: each.in_flight),
-    ("records_waiting_for_retry", GAUGE, "Records that have failed and wait.", lambda each: each.waiting),
-    ("handler_outage", GAUGE, "1 if ten keys fail in a row, so that the handler pauses.", lambda each: each.is_outage),
+    ("records_in_flight", GAUGE, "Records that handlers are working on.", lambda counts: counts.in_flight),
+    ("records_waiting_for_retry", GAUGE, "Records that have failed and wait.", lambda counts: counts.waiting),
+    (
+        "handler_outage",
+        GAUGE,
+        "1 if ten keys fail in a row, so that the handler pauses.",
+        lambda counts: counts.is_outage,
+    ),
 ]
 
 
@@ -34,15 +39,14 @@ def metrics_text(report: AppReport) -> str:
 
 
 def _families(report: AppReport) -> Iterator[Family]:
-    handlers = [(labels(group=each.group, handler=each.handler), each) for each in report.handlers]
+    handlers = [(labels(group=counts.group, handler=counts.handler), counts) for counts in report.handlers]
     for name, kind, meaning, value in _HANDLER_METRICS:
-        samples = [Sample(where, int(value(each))) for where, each in handlers]
+        samples = [Sample(where, int(value(counts))) for where, counts in handlers]
         yield Family(f"ottla_app_{name}", kind, meaning, samples)
-    rows = [(where[1:-1], _durations(each)) for where, each in handlers]
+    rows = [(where[1:-1], _durations(counts)) for where, counts in handlers]
     yield histogram("ottla_app_process_duration_seconds", "How long calls of a handler take.", rows, LAST_BUCKET)
     lags = [
-        Sample(labels(group=each.group, topic=each.topic, partition=each.partition), each.records)
-        for each in report.lags
+        Sample(labels(group=lag.group, topic=lag.topic, partition=lag.partition), lag.records) for lag in report.lags
     ]
     meaning = "Records of a partition that are not processed, without those that wait for a retry."
     yield Family("ottla_app_partition_lag", GAUGE, meaning, lags)
@@ -51,6 +55,6 @@ def _families(report: AppReport) -> Iterator[Family]:
 
 
 def _durations(counts: HandlerCounts) -> Durations:
-    found = Durations()
-    found.buckets, found.total_ns = counts.calls, counts.total_ns
-    return found
+    durations = Durations()
+    durations.buckets, durations.total_ns = counts.calls, counts.total_ns
+    return durations

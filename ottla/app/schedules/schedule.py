@@ -20,10 +20,10 @@ class Interval(NamedTuple):
     @classmethod
     def of(cls, length: Duration) -> "Interval":
         """Create it from the argument of `App.every`. Raises DurationError, and AppError for less than a second."""
-        found = cls(timedelta(milliseconds=milliseconds(length, "every(interval)")))
-        if found.length < SECOND:
+        interval = cls(timedelta(milliseconds=milliseconds(length, "every(interval)")))
+        if interval.length < SECOND:
             raise AppError(f"every({length!r}): the shortest interval is a second")
-        return found
+        return interval
 
     def __str__(self) -> str:
         return f"every {self.length}"
@@ -48,20 +48,20 @@ class Cron(NamedTuple):
         """Create it from the arguments of `App.cron`. Raises AppError."""
         try:
             # UTC works without an installed database of time zones.
-            found = cls(expression, UTC if timezone == "UTC" else ZoneInfo(timezone))
+            cron = cls(expression, UTC if timezone == "UTC" else ZoneInfo(timezone))
         except (KeyError, ValueError, OSError):
             raise AppError(
                 f"cron({expression!r}): there is no time zone {timezone!r}; write it as 'Europe/Berlin'. If this "
                 "machine has no time zones, `pip install tzdata` adds them"
             ) from None
         try:
-            CronSim(expression, datetime.now(found.zone))
+            CronSim(expression, datetime.now(cron.zone))
         except CronSimError as error:
             raise AppError(
                 f"cron({expression!r}): {error}; the fields are minute, hour, day of month, month and day of week, as "
                 "in '0 6 * * MON-FRI'"
             ) from None
-        return found
+        return cron
 
     def __str__(self) -> str:
         return f"{self.expression} {self.zone}"

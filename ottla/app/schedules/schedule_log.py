@@ -12,11 +12,13 @@ HEADER = "ottla-schedule"
 
 
 class ScheduleEntry(msgspec.Struct):
-    """The header of each record. times: when the function runs. after: the offset of the previous entry, or -1."""
+    """The header of each record."""
 
     times: str
+    """When the function runs."""
     due: datetime
     after: int
+    """The offset of the previous entry, or -1."""
 
 
 class ScheduleLog:

@@ -19,7 +19,7 @@ MESSAGE = Message("orders", 0, 7, b"ada", b"{}", (), 0, 1)
 async def call(function: Any) -> Any:
     """Call a function with its dependencies, in the same way as a handler."""
     dependencies = Dependencies(parameters(function, "handler"), [Message])
-    async with dependencies.made({Message: MESSAGE}) as made:
+    async with dependencies.resolved({Message: MESSAGE}) as made:
         return await function(**made)
 
 

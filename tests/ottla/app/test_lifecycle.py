@@ -392,7 +392,7 @@ def test_a_request_gets_the_error_that_ends_the_reader_of_replies(monkeypatch: p
     async def work() -> None:
         serving = await app.serve(cluster)
         with monkeypatch.context() as patch:
-            patch.setattr(serving.questions, "_read", AsyncMock(side_effect=RuntimeError("a bug")))
+            patch.setattr(serving.requests, "_read", AsyncMock(side_effect=RuntimeError("a bug")))
             with pytest.raises(RuntimeError, match="a bug"):
                 await app.request("questions", "?")
         assert await app.request("questions", "?") == b"yes"

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from ottla.app.app import App
-from ottla.app.schedule_executor import KEPT
+from ottla.app.schedule_executor import RETAINED_RUNS
 from ottla.lab.loop import simulate
 from ottla.retries.core.policy import Retry
 from tests.ottla.app.harness import Harness, LoopClock, Process
@@ -159,15 +159,15 @@ def test_the_topic_of_a_schedule_does_not_grow() -> None:
 
     async def work() -> None:
         await group.start(1)
-        await asyncio.sleep(5 * KEPT)
+        await asyncio.sleep(5 * RETAINED_RUNS)
         await group.stop()
-        assert len(group.harness.partition(TOPIC, 0).records) <= 2 * KEPT + 1
+        assert len(group.harness.partition(TOPIC, 0).records) <= 2 * RETAINED_RUNS + 1
         await group.start(1)
         await asyncio.sleep(5)
         await group.stop()
 
     simulate(work())
-    assert len(group.runs) > 4.9 * KEPT
+    assert len(group.runs) > 4.9 * RETAINED_RUNS
     assert len(set(group.due_s)) == len(group.runs)
 
 
