@@ -1,5 +1,7 @@
 """Database integration: effects that happen once (Inbox), records that are sent with a transaction (Outbox), and a
 queryable copy of the dead letters.
+
+Start with `inbox.py` and `outbox.py`. `relay.py` sends the outbox, and `tables.py` has the schema.
 """
 
 try:

@@ -51,5 +51,5 @@ class Copier:
 
 def _entries(records: Sequence[ConsumerRecord]) -> list[DeadLetterRecord | DeadLetterDecision]:
     """Parse the records, and leave out those that were written by hand."""
-    found = (read(each.offset, each.timestamp_ms, each.key, each.value, each.headers) for each in records)
-    return [each for each in found if each is not None]
+    entries = (read(record.offset, record.timestamp_ms, record.key, record.value, record.headers) for record in records)
+    return [entry for entry in entries if entry is not None]

@@ -17,29 +17,34 @@ from ottla.database.errors import DatabaseError
 P = ParamSpec("P")
 T = TypeVar("T")
 
-KNOWN = ("postgresql", "sqlite")
-CREATION = 0x6F74746C61
+SUPPORTED_BACKENDS = ("postgresql", "sqlite")
+CREATION_LOCK = 0x6F74746C61
 """The advisory lock that is held while PostgreSQL's tables are created."""
 THREADS_MAX = 4
 
 
 class Database:
-    """Accesses Ottla's tables in an SQLite or PostgreSQL database without blocking the event loop."""
+    """Accesses Ottla's tables in an SQLite or PostgreSQL database without blocking the event loop.
+
+    Args:
+        where: An SQLAlchemy URL, or your own engine. The connection is opened on first use.
+        create_tables: Whether missing tables are created on first use. False leaves them to migrations.
+
+    Raises:
+        DatabaseError: The URL is invalid, its driver is missing, or the database is not supported.
+    """
 
     metadata = tables.metadata
     """The tables, for migrations: in Alembic's env.py, target_metadata = [Base.metadata, Database.metadata]."""
 
     def __init__(self, where: str | URL | Engine | AsyncEngine, *, create_tables: bool = True) -> None:
-        """where: an SQLAlchemy URL, or your own engine. The connection is opened on first use. create_tables: whether
-        missing tables are created then; False leaves them to migrations. Raises DatabaseError.
-        """
-        self._made = isinstance(where, str | URL)
+        self._owns_engine = isinstance(where, str | URL)
         self._engine = _engine(where) if isinstance(where, str | URL) else where
         self._has_tables = not create_tables
         # Handlers may fill asyncio's default threads for minutes.
         self._threads = ThreadPoolExecutor(THREADS_MAX, "ottla-database")
         _check(self._engine.url)
-        if self._made and isinstance(self._engine, Engine):
+        if self._owns_engine and isinstance(self._engine, Engine):
             # Few programs call `close`, and Python 3.13 warns about SQLite connections that are garbage collected.
             weakref.finalize(self, self._engine.dispose).atexit = False
 
@@ -79,7 +84,7 @@ class Database:
 
     async def close(self) -> None:
         """Close the connections; an engine that was passed in is left open."""
-        if not self._made:
+        if not self._owns_engine:
             return
         if isinstance(self._engine, AsyncEngine):
             await self._engine.dispose()
@@ -104,8 +109,8 @@ def _engine(where: str | URL) -> Engine | AsyncEngine:
 
 def _check(url: URL) -> None:
     backend = url.get_backend_name()
-    if backend not in KNOWN:
-        raise DatabaseError(f"Ottla's tables can be in {' or '.join(KNOWN)}, not in {backend}")
+    if backend not in SUPPORTED_BACKENDS:
+        raise DatabaseError(f"Ottla's tables can be in {' or '.join(SUPPORTED_BACKENDS)}, not in {backend}")
     if backend == "sqlite" and (url.database in (None, "", ":memory:") or "memory" in str(url.query.get("mode"))):
         raise DatabaseError(
             f"{url} is in the memory of one connection, but Ottla uses several; name a file: sqlite:///orders.db"
@@ -115,7 +120,7 @@ def _check(url: URL) -> None:
 def _create_tables(connection: Connection) -> None:
     # Otherwise two processes could find the same table missing, and the second one would fail.
     if connection.dialect.name == "postgresql":
-        connection.execute(select(func.pg_advisory_xact_lock(CREATION)))
+        connection.execute(select(func.pg_advisory_xact_lock(CREATION_LOCK)))
     elif not getattr(connection.connection.driver_connection, "in_transaction", False):
         connection.exec_driver_sql("BEGIN IMMEDIATE")
     tables.metadata.create_all(connection)

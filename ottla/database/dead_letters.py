@@ -36,7 +36,11 @@ class StoredDeadLetter(NamedTuple):
 
 
 class DeadLetterTable:
-    """Finds dead letters in the copy of their topics, and maintains this copy."""
+    """Finds dead letters in the copy of their topics, and maintains this copy.
+
+    Args:
+        database: The database that was given to `App(dead_letters=...)`.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -57,12 +61,23 @@ class DeadLetterTable:
     ) -> list[StoredDeadLetter]:
         """Return the dead letters that match all given filters, in the order in which they were copied.
 
-        status: by default those that wait; None: all. topic: the record's original topic. exception: a part of the
-        exception's name or message, case-insensitive. since, until: when the record was given up, excluding `until`.
-        after: the last id of the previous page. Raises SQLAlchemyError or OSError.
+        Args:
+            group: The consumer group.
+            status: By default those that wait; None for all.
+            topic: The record's original topic.
+            key: The record's key.
+            exception: A part of the exception's name or message, case-insensitive.
+            since: The earliest time at which it was given up.
+            until: The end of that period, exclusive.
+            after: The last id of the previous page.
+            newest_first: Reverse the order.
+            limit: The size of a page.
+
+        Raises:
+            SQLAlchemyError: The query has failed. Some drivers raise OSError instead.
         """
         row = dead_letters.c
-        wanted: list[ColumnElement[bool]] = [
+        conditions: list[ColumnElement[bool]] = [
             column == value
             for column, value in (
                 (row.group_id, group),
@@ -74,15 +89,15 @@ class DeadLetterTable:
         ]
         if exception:
             places = (row.exception, row.message)
-            wanted.append(or_(*(each.icontains(exception, autoescape=True) for each in places)))
+            conditions.append(or_(*(place.icontains(exception, autoescape=True) for place in places)))
         if since is not None:
-            wanted.append(row.died_at >= since.astimezone(UTC))
+            conditions.append(row.died_at >= since.astimezone(UTC))
         if until is not None:
-            wanted.append(row.died_at < until.astimezone(UTC))
+            conditions.append(row.died_at < until.astimezone(UTC))
         if after is not None:
-            wanted.append(row.id < after if newest_first else row.id > after)
+            conditions.append(row.id < after if newest_first else row.id > after)
         order = row.id.desc() if newest_first else row.id
-        return await self._database.run(_find, wanted, order, limit)
+        return await self._database.run(_find, conditions, order, limit)
 
     async def position(self, group: str) -> int:
         """Return the next offset to copy from a group's dead-letter topic."""
@@ -105,15 +120,15 @@ class DeadLetterTable:
 
 
 def _find(
-    connection: Connection, wanted: Sequence[ColumnElement[bool]], order: ColumnElement[int], limit: int
+    connection: Connection, conditions: Sequence[ColumnElement[bool]], order: ColumnElement[int], limit: int
 ) -> list[StoredDeadLetter]:
-    found = select(dead_letters).where(*wanted).order_by(order).limit(limit)
-    return [_kept(row) for row in connection.execute(found)]
+    query = select(dead_letters).where(*conditions).order_by(order).limit(limit)
+    return [_from_row(row) for row in connection.execute(query)]
 
 
 def _position(connection: Connection, group: str) -> int:
-    found = select(copied.c.position).where(copied.c.group_id == group)
-    return connection.scalar(found) or 0
+    query = select(copied.c.position).where(copied.c.group_id == group)
+    return connection.scalar(query) or 0
 
 
 def _copy_entries(
@@ -139,8 +154,8 @@ def _copy_entries(
 def _locked_position(connection: Connection, group: str) -> int:
     """Return the position and lock it: other processes that copy the same topic wait until the transaction ends."""
     add_new(connection, copied, group_id=group, position=0)
-    found = select(copied.c.position).where(copied.c.group_id == group).with_for_update()
-    position: int = connection.execute(found).scalar_one()
+    query = select(copied.c.position).where(copied.c.group_id == group).with_for_update()
+    position: int = connection.execute(query).scalar_one()
     return position
 
 
@@ -190,7 +205,7 @@ def _payload(entry: DeadLetterRecord | DeadLetterDecision) -> dict[str, Any]:
     }
 
 
-def _kept(row: Row[Any]) -> StoredDeadLetter:
+def _from_row(row: Row[Any]) -> StoredDeadLetter:
     # SQLite does not store the time zone.
     died_at = row.died_at.replace(tzinfo=UTC) if row.died_at.tzinfo is None else row.died_at
     dead_letter = DeadLetterRecord(

@@ -37,15 +37,17 @@ class Inbox:
         if await inbox.first_time(session, message):
             session.add(Payment(...))
     ```
+
+    Args:
+        group: The consumer group of the handlers.
+        keep: How long a message is remembered. This must exceed the time after which it may be delivered again: through
+            retries, an outage, or a redriven dead letter.
     """
 
     def __init__(self, group: str, *, keep: Duration = "7d") -> None:
-        """group: the consumer group of the handlers. keep: how long a message is remembered. This must be longer than
-        the time after which it may be delivered again: through retries, an outage, or a redriven dead letter.
-        """
         self._group = group
         self._keep = timedelta(milliseconds=milliseconds(keep, "Inbox(keep)"))
-        self._asked = count()
+        self._calls = count()
 
     @overload
     def first_time(self, session: Blocking, message: Received) -> bool: ...
@@ -57,13 +59,17 @@ class Inbox:
         """Return whether the message has had no effect yet, and record it in the session's transaction.
 
         If another transaction processes the same message, this waits for its end.
+
+        Args:
+            session: The session or connection of the transaction. With an asynchronous one, await the result.
+            message: The message, or any object with its `id`.
         """
-        found = present(session)
-        if isinstance(found, AsyncSession | AsyncConnection):
-            return PendingCheck(self, found, message)
-        connection = found if isinstance(found, Connection) else found.connection()
+        current = present(session)
+        if isinstance(current, AsyncSession | AsyncConnection):
+            return PendingCheck(self, current, message)
+        connection = current if isinstance(current, Connection) else current.connection()
         now = datetime.now(UTC)
-        if next(self._asked) % PURGE_EVERY == 0:
+        if next(self._calls) % PURGE_EVERY == 0:
             self._purge(connection, now - self._keep)
         return add_new(connection, inbox, group_id=self._group, message_id=message.id, seen_at=now)
 

@@ -42,5 +42,5 @@ class Lease:
 
     def release(self, connection: Connection) -> None:
         """Release the lease, so that another process can take it at once; does nothing if it is not held."""
-        ours = (leases.c.name == self._name, leases.c.owner == self._owner)
-        connection.execute(delete(leases).where(*ours))
+        is_owned = (leases.c.name == self._name, leases.c.owner == self._owner)
+        connection.execute(delete(leases).where(*is_owned))

@@ -9,11 +9,11 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from ottla.common.concurrency import cancelled_by_us
 from ottla.errors import OttlaError
-from ottla.retries.outage import SAID_EVERY_S, Outage
+from ottla.retries.outage import LOG_INTERVAL_S, Outage
 
 log = logging.getLogger("ottla")
 
-AWAY = (SQLAlchemyError, OSError, OttlaError, grpc.RpcError)
+OUTAGE_ERRORS = (SQLAlchemyError, OSError, OttlaError, grpc.RpcError)
 """The usual errors of an outage of a database or a cluster. Drivers may raise others."""
 
 
@@ -31,7 +31,7 @@ async def repeat_until_cancelled(what: str, work: Callable[[], Awaitable[None]])
             if cancelled_by_us():
                 # The cleanup of the work may have replaced the cancellation with an error.
                 raise asyncio.CancelledError from error
-            if not isinstance(error, AWAY) and loop.time() - traced_s >= SAID_EVERY_S:
+            if not isinstance(error, OUTAGE_ERRORS) and loop.time() - traced_s >= LOG_INTERVAL_S:
                 traced_s = loop.time()
                 log.exception("%s because of an unexpected error", what)
             await asyncio.sleep(outage.failed(error, loop.time()))

@@ -45,13 +45,18 @@ class Outbox:
     ```
 
     `outbox.run` sends them, in this process or another one.
+
+    Args:
+        database: The database that the sessions write to.
+        bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
+            `OTTLA_BOOTSTRAP`, the file in `OTTLA_CLIENT_CONFIG`, or a local cluster.
+        name: Services that share a database need different names, because each name has one sender.
+
+    Raises:
+        DatabaseError: The name is invalid.
     """
 
     def __init__(self, database: Database, bootstrap: BootstrapOrConfig = None, *, name: str = "default") -> None:
-        """database: the one that the sessions write to. bootstrap: addresses of the cluster, as for
-        `ottla.Producer`. name: services that share a database need different ones, because each name has one sender.
-        Raises DatabaseError.
-        """
         check_name(name)
         self._name = name
         self._database = database
@@ -71,11 +76,22 @@ class Outbox:
     ) -> None:
         """Add a record that is sent when the session's transaction is committed.
 
-        value: bytes, text, None, or an object that is written as JSON. delay, as "5m", or deliver_at, a time with a
-        time zone: no consumer gets the record before then. The delay begins with this call. ttl: as for `App.send`;
-        it includes the time in the outbox. With an AsyncConnection, call
-        `await connection.run_sync(outbox.add, topic, value)`. Raises PayloadError, DatabaseError, DurationError,
-        and TypeError for a header whose value is not bytes or None.
+        Args:
+            session: The session or connection of the transaction. With an AsyncConnection, call `await
+                connection.run_sync(outbox.add, topic, value)`.
+            topic: The name of the topic.
+            value: Bytes, text, None, or an object that is written as JSON.
+            key: Records with the same key keep their order.
+            headers: Pairs of a name and a value, which is bytes or None.
+            delay: The same as a duration, such as "5m". It begins with this call.
+            deliver_at: A time with a time zone, before which no consumer gets the record.
+            ttl: As for `App.send`. It includes the time in the outbox.
+
+        Raises:
+            PayloadError: The value or key cannot be encoded.
+            DatabaseError: The topic has no name, or the session is an AsyncConnection.
+            DurationError: A duration is invalid.
+            TypeError: A header's value is not bytes or None.
         """
         columns = record_columns(topic, value, key, headers, delay, deliver_at, ttl)
         row = {"name": self._name, "added_at": datetime.now(UTC), **columns}
@@ -103,6 +119,7 @@ class Outbox:
             await self._database.prepare()
         except Exception as error:  # noqa: BLE001 - a driver may raise anything in an outage, and `run` tries again
             log.warning("the tables in %s cannot be created yet: %r", self._database, error)
+        # No task group: it would wrap the errors of the caller's block. The task is awaited below.
         task = asyncio.get_running_loop().create_task(self.run())
         try:
             yield

@@ -18,7 +18,7 @@ from ottla.retries.outage import Outage
 
 log = logging.getLogger("ottla")
 
-OF_THE_TOPIC = (
+TOPIC_ERRORS = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.INVALID_TOPIC_EXCEPTION,
     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
@@ -97,7 +97,7 @@ class OutboxBatch:
         """Return whether the error is about this record or others of its batch. Other results are recorded here."""
         if error is None:
             self.sent.append(row.id)
-        elif error.retriable or not isinstance(error, REFUSALS) or error.code in OF_THE_TOPIC:
+        elif error.retriable or not isinstance(error, REFUSALS) or error.code in TOPIC_ERRORS:
             if not self._is_interrupted:
                 self._closed.add(row.topic, error)
             self._is_interrupted = True

@@ -10,7 +10,7 @@ from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.common.concurrency import run_until_first_ends
 from ottla.database import lease
 from ottla.database.database import Database
-from ottla.database.outage import AWAY, repeat_until_cancelled
+from ottla.database.outage import OUTAGE_ERRORS, repeat_until_cancelled
 from ottla.database.outbox_batch import ClosedTopics, OutboxBatch
 from ottla.database.waiting import Waiting, next_rows, oldest_row_age_s, settle
 from ottla.retries import outbox_ages
@@ -77,32 +77,32 @@ class Relay:
         """Acquire the lease, and send records until it is lost."""
         loop = asyncio.get_running_loop()
         while True:
-            asked_s = loop.time()
-            if await self._database.run(self._lease.take, asked_s):
+            requested_s = loop.time()
+            if await self._database.run(self._lease.take, requested_s):
                 break
             await asyncio.sleep(lease.BEAT_S)
         try:
-            await run_until_first_ends(self._keep_lease(asked_s), self._send())
+            await run_until_first_ends(self._renew_lease(requested_s), self._send())
         finally:
             # Release it, so that other processes need not wait until it expires.
-            with suppress(*AWAY):
+            with suppress(*OUTAGE_ERRORS):
                 async with asyncio.timeout(GRACE_S):
                     await self._database.run(self._lease.release)
 
-    async def _keep_lease(self, kept_s: float) -> None:
+    async def _renew_lease(self, renewed_s: float) -> None:
         """Renew the lease. Returns when another process has it, and raises TimeoutError before another process could
         take it.
 
-        kept_s: when the last successful request for it began.
+        renewed_s: when the last successful request for it began.
         """
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(lease.BEAT_S)
-            asked_s = loop.time()
-            async with asyncio.timeout_at(kept_s + lease.LASTS_S - 2 * GRACE_S):
-                if not await self._database.run(self._lease.take, asked_s):
+            requested_s = loop.time()
+            async with asyncio.timeout_at(renewed_s + lease.LASTS_S - 2 * GRACE_S):
+                if not await self._database.run(self._lease.take, requested_s):
                     return
-            kept_s = asked_s
+            renewed_s = requested_s
 
     async def _send(self) -> None:
         """Send waiting rows repeatedly. Each topic has its own task, so that it delays only its own rows."""
@@ -136,6 +136,7 @@ class Relay:
                 for row in await self._database.run(next_rows, self._name, [*closed.names(), *sending]):
                     by_topic[row.topic].append(row)
             for topic, rows in by_topic.items():
+                # No task group: it would cancel at once, but `_send` lets records in flight arrive first.
                 sending[topic] = loop.create_task(self._send_rows(OutboxBatch(producer, closed), rows))
             pause_s = PAUSE_S if by_topic else min(1.5 * pause_s, PAUSE_MAX_S)
             if sending:
@@ -151,6 +152,6 @@ class Relay:
 async def _abandon(producer: Producer) -> None:
     """Stop the producer without waiting for undelivered records: they are still in the outbox."""
     producer.unreported.end()
-    with suppress(*AWAY):
+    with suppress(*OUTAGE_ERRORS):
         async with asyncio.timeout(GRACE_S):
             await producer.stop()

@@ -15,6 +15,6 @@ def present(session: Blocking | Asynchronous) -> Session | Connection | AsyncSes
     returned unchanged.
     """
     if isinstance(session, scoped_session | async_scoped_session):
-        found: Session | AsyncSession = session()
-        return found
+        current: Session | AsyncSession = session()
+        return current
     return session

@@ -14,7 +14,7 @@ BYTES_MAX = 512 * 1024
 
 WAITS = outbox.c.error.is_(None) & (outbox.c.name == bindparam("outbox"))
 SIZE = sum(
-    (func.coalesce(func.length(each), 0) for each in (outbox.c.key, outbox.c.value, outbox.c.headers)), literal(0)
+    (func.coalesce(func.length(column), 0) for column in (outbox.c.key, outbox.c.value, outbox.c.headers)), literal(0)
 )
 NEXT = (
     select(outbox.c.id, SIZE)
@@ -33,16 +33,16 @@ def next_rows(connection: Connection, name: str, skipped: Sequence[str]) -> Sequ
 
     Rows with lower ids that are committed late are found next time, because sent rows are deleted.
     """
-    wanted: list[int] = []
+    ids: list[int] = []
     total = 0
     for number, length in connection.execute(NEXT, {"outbox": name, "skipped": skipped}).all():
         total += length
-        if wanted and total > BYTES_MAX:
+        if ids and total > BYTES_MAX:
             break
-        wanted.append(number)
-    if not wanted:
+        ids.append(number)
+    if not ids:
         return ()
-    return connection.execute(select(outbox).where(outbox.c.id.in_(wanted)).order_by(outbox.c.id)).all()
+    return connection.execute(select(outbox).where(outbox.c.id.in_(ids)).order_by(outbox.c.id)).all()
 
 
 def oldest_row_age_s(connection: Connection, name: str) -> float | None:

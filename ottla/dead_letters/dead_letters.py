@@ -13,9 +13,14 @@ class DeadLetters:
 
     ```python
     async with ottla.DeadLetters("billing") as letters:
-        found = await letters.find(topic="orders", exception="Timeout")
-        await letters.redrive(found)
+        entries = await letters.find(topic="orders", exception="Timeout")
+        await letters.redrive(entries)
     ```
+
+    Args:
+        group: The consumer group of the app.
+        bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
+            `OTTLA_BOOTSTRAP`, the file in `OTTLA_CLIENT_CONFIG`, or a local cluster.
     """
 
     def __init__(self, group: str, *, bootstrap: BootstrapOrConfig = None) -> None:

@@ -37,23 +37,37 @@ class OpenDeadLetters:
         """Return the dead letters that match all given filters, in the order in which they were written, without their
         values.
 
-        exception: a part of the exception's name or message. status: by default those that wait; None: all. Raises
-        DeadLetterNotFoundError for a group without a dead-letter topic.
+        Args:
+            topic: The topic that the record was first written to, or read from.
+            key: The record's key.
+            exception: A part of the exception's name or message.
+            since: The earliest time at which it was given up.
+            status: By default those that wait; None for all.
+
+        Raises:
+            DeadLetterNotFoundError: The group has no dead-letter topic.
         """
-        name = key.encode() if isinstance(key, str) else key
+        key_bytes = key.encode() if isinstance(key, str) else key
         since_ms = 0 if since is None else int(since.timestamp() * 1000)
         return [
-            each
-            for each in await self._entries()
-            if topic in (None, each.origin.topic, each.source.topic)
-            and name in (None, each.key)
-            and status in (None, each.status)
-            and each.died_ms >= since_ms
-            and (exception in each.reason.exception or exception in each.reason.message)
+            entry
+            for entry in await self._entries()
+            if topic in (None, entry.origin.topic, entry.source.topic)
+            and key_bytes in (None, entry.key)
+            and status in (None, entry.status)
+            and entry.died_ms >= since_ms
+            and (exception in entry.reason.exception or exception in entry.reason.message)
         ]
 
     async def dead_letter(self, number: int) -> tuple[DeadLetterEntry, DeadLetterRecord]:
-        """Return a dead letter with its present key, value and headers. Raises DeadLetterNotFoundError."""
+        """Return a dead letter with its present key, value and headers.
+
+        Args:
+            number: Its offset in the dead-letter topic.
+
+        Raises:
+            DeadLetterNotFoundError: It does not exist.
+        """
         await self._entries()
         entry = self._redriver.index.entry(number)
         if entry is None:
@@ -62,38 +76,58 @@ class OpenDeadLetters:
             )
         try:
             stored = await self._topic.dead_letter(entry.number)
-            now = await self._topic.record(entry.at)
+            current = await self._topic.record(entry.at)
         except RecordGoneError as error:
             raise DeadLetterNotFoundError(f"dead letter {number} was deleted: {error}") from error
-        return entry, stored._replace(key=now.key, value=now.value, headers=now.headers)
+        return entry, stored._replace(key=current.key, value=current.value, headers=current.headers)
 
     async def edit(
         self, number: int, value: Any, *, key: bytes | str | None = None, headers: Sequence[Header] | None = None
     ) -> None:
         """Replace the value that the handler gets when the dead letter is redriven.
 
-        value: bytes, text, None, or an object that is written as JSON. key, headers: None leaves them unchanged.
-        Raises DeadLetterNotFoundError.
+        Args:
+            number: Its offset in the dead-letter topic.
+            value: Bytes, text, None, or an object that is written as JSON.
+            key: A new key; None keeps the old one.
+            headers: New headers; None keeps the old ones.
+
+        Raises:
+            DeadLetterNotFoundError: It does not exist.
         """
         _, dead_letter = await self.dead_letter(number)
-        kept = dead_letter.headers if headers is None else headers
+        new_headers = dead_letter.headers if headers is None else headers
         new = NewRecord(
             dead_letter.key if key is None else encode(key),
             encode(value),
-            decision_headers(DeadLetterVerdict.EDITED, [number], kept, dead_letter.timestamp_ms),
+            decision_headers(DeadLetterVerdict.EDITED, [number], new_headers, dead_letter.timestamp_ms),
         )
         await (await self._logs.send(self._topic.topic, 0, new))
 
     async def redrive(self, dead_letters: Iterable[DeadLetterEntry | int], progress: Progress | None = None) -> int:
         """Process dead letters again. Those of one key are processed in order, before newer records of the key.
 
-        Each is redriven once, even if this call is interrupted and repeated. Returns how many were redriven by
-        this call.
+        Each is redriven once, even if this call is interrupted and repeated.
+
+        Args:
+            dead_letters: Entries from `find`, or their numbers.
+            progress: Is called with the number of dead letters that were just processed.
+
+        Returns:
+            How many this call has redriven.
         """
         return await self._redriver.redrive(_numbers(dead_letters), progress or _ignored)
 
     async def discard(self, dead_letters: Iterable[DeadLetterEntry | int], progress: Progress | None = None) -> int:
-        """Discard dead letters. Records that wait for them are then processed. Returns how many this call discarded."""
+        """Discard dead letters. Records that wait for them are then processed.
+
+        Args:
+            dead_letters: Entries from `find`, or their numbers.
+            progress: Is called with the number of dead letters that were just processed.
+
+        Returns:
+            How many this call has discarded.
+        """
         return await self._redriver.discard(_numbers(dead_letters), progress or _ignored)
 
     async def _entries(self) -> Iterable[DeadLetterEntry]:
@@ -108,7 +142,7 @@ class OpenDeadLetters:
 
 
 def _numbers(dead_letters: Iterable[DeadLetterEntry | int]) -> list[int]:
-    return [each if isinstance(each, int) else each.number for each in dead_letters]
+    return [entry if isinstance(entry, int) else entry.number for entry in dead_letters]
 
 
 def _ignored(_count: int) -> None:

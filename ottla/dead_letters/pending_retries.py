@@ -25,14 +25,16 @@ POLL_S = 0.2
 
 
 class PendingRetry(NamedTuple):
-    """A record that waits for a retry. offset: in its topic. behind: how many later records of its key wait for it."""
+    """A record that waits for a retry."""
 
     where: TopicPartition
     offset: int
+    """The record's offset in its topic."""
     key: bytes | None
     tries: Attempts
     place: RecordLocation
     behind: int = 0
+    """How many later records of its key wait for it."""
 
     @property
     def state(self) -> str:
@@ -52,11 +54,11 @@ class PendingRetry(NamedTuple):
 def first_of_each_key(where: TopicPartition, retry_state: RetryLogState) -> list[PendingRetry]:
     """Return the first waiting record of each key in the retry log of a partition."""
     firsts: dict[bytes | int, PendingRetry] = {}
-    for each in retry_state.waiting():
-        name = each.offset if each.key is None else each.key
+    for waiting in retry_state.waiting():
+        name = waiting.offset if waiting.key is None else waiting.key
         first = firsts.get(name)
         if first is None:
-            firsts[name] = PendingRetry(where, each.offset, each.key, each.tries, each.place)
+            firsts[name] = PendingRetry(where, waiting.offset, waiting.key, waiting.tries, waiting.place)
         else:
             firsts[name] = first._replace(behind=first.behind + 1)
     return list(firsts.values())
@@ -80,7 +82,7 @@ class PendingRetries:
         """Return the first waiting record of each key. Raises RetryNotFoundError for a group without a retry log."""
         if not self._partitions:
             raise RetryNotFoundError(f"group {self._group} has no retry log: no ottla.App has run with this group")
-        return [each for where in self._partitions for each in await self._of_partition(where)]
+        return [retry for where in self._partitions for retry in await self._of_partition(where)]
 
     async def _of_partition(self, where: TopicPartition) -> list[PendingRetry]:
         while True:
@@ -110,18 +112,18 @@ class PendingRetries:
         """Return the record itself. Raises RecordGoneError if it no longer waits."""
         at, among_dead_letters = retry.place
         topic = topic_names.dead_letters(self._group) if among_dead_letters else self._log(retry.where)
-        found = await self._logs.read(topic, 0 if among_dead_letters else retry.where.partition, at)
-        if not found or found[0].offset != at:
+        records = await self._logs.read(topic, 0 if among_dead_letters else retry.where.partition, at)
+        if not records or records[0].offset != at:
             raise RecordGoneError(f"record {retry.offset} of {retry.where.topic} no longer waits for a retry")
-        return original(found[0])
+        return original(records[0])
 
     async def retry_now(self, retries: Iterable[PendingRetry]) -> None:
         """Have records retried at once, also during an outage."""
-        await self._ask(retries, lambda offset: Redrive(retry_now=[offset]))
+        await self._write_requests(retries, lambda offset: Redrive(retry_now=[offset]))
 
     async def give_up(self, retries: Iterable[PendingRetry]) -> None:
         """Make records dead letters. One that is being handled at the moment becomes one only if it fails."""
-        await self._ask(retries, lambda offset: Redrive(given_up=[offset]))
+        await self._write_requests(retries, lambda offset: Redrive(given_up=[offset]))
 
     async def still_waiting(self, retries: Sequence[PendingRetry], max_wait_s: float) -> list[PendingRetry]:
         """Wait until the app has acted on `give_up`. Returns the records that still wait after `max_wait_s`."""
@@ -135,17 +137,17 @@ class PendingRetries:
             remaining = [retry for retry in remaining if (retry.where, retry.offset) in positions]
         return remaining
 
-    async def _ask(self, retries: Iterable[PendingRetry], request: Callable[[int], Redrive]) -> None:
+    async def _write_requests(self, retries: Iterable[PendingRetry], request: Callable[[int], Redrive]) -> None:
         by_partition: defaultdict[TopicPartition, list[PendingRetry]] = defaultdict(list)
-        for each in retries:
-            by_partition[each.where].append(each)
-        for where, some in by_partition.items():
+        for retry in retries:
+            by_partition[retry.where].append(retry)
+        for where, pending in by_partition.items():
             view = RetryLogView(self._logs, self._log(where), where.partition)
             await view.read_on()
-            wanted = [(each.key, request(each.offset)) for each in some]
-            while wanted:
+            redrives = [(retry.key, request(retry.offset)) for retry in pending]
+            while redrives:
                 # Those that were written after a new owner's claim do not count.
-                wanted = wanted[await view.write(wanted) :]
+                redrives = redrives[await view.write(redrives) :]
 
 
 @asynccontextmanager
@@ -155,6 +157,6 @@ async def pending_retries(group: str, bootstrap: BootstrapOrConfig) -> AsyncIter
         logs = SdkLogs(bootstrap, admin)
         await logs.open()
         try:
-            yield PendingRetries(logs, group, {each.name: len(each.partitions) for each in await admin.topics()})
+            yield PendingRetries(logs, group, {topic.name: len(topic.partitions) for topic in await admin.topics()})
         finally:
             await logs.close()

@@ -62,10 +62,10 @@ class Redriver:
             if entry is not None:
                 by_partition[TopicPartition(*entry.source[:2])].append(number)
         done = 0
-        for where, some in by_partition.items():
-            while some:
-                decided, left = await self._write(where, some, verdict)
-                some = left
+        for where, remaining in by_partition.items():
+            while remaining:
+                decided, left = await self._write(where, remaining, verdict)
+                remaining = left
                 done += decided
                 progress(decided)
         return done
@@ -97,16 +97,16 @@ class Redriver:
             if entry is not None and entry.status is DeadLetterStatus.WAITING:
                 by_key[number if entry.key is None else entry.key].append(entry)
         groups = list(by_key.values())
-        wanted = [(some[0].key, self._redrive(some, verdict)) for some in groups]
-        count = await view.write(wanted) if wanted else 0
-        written = [entry.number for some in groups[:count] for entry in some]
+        redrives = [(group[0].key, self._redrive(group, verdict)) for group in groups]
+        count = await view.write(redrives) if redrives else 0
+        written = [entry.number for group in groups[:count] for entry in group]
         if written:
             await self._topic.decide(verdict, written)
-        return len(written), [entry.number for some in groups[count:] for entry in some]
+        return len(written), [entry.number for group in groups[count:] for entry in group]
 
     def _redrive(self, entries: Sequence[DeadLetterEntry], verdict: DeadLetterVerdict) -> Redrive:
         if verdict is DeadLetterVerdict.DISCARDED:
-            dropped = [(each.source.offset, each.number) for each in entries]
+            dropped = [(entry.source.offset, entry.number) for entry in entries]
             return Redrive(dropped=dropped, read_to=self._looked_to)
-        back = [RedrivenRecord(each.source.offset, each.number, each.at) for each in entries]
+        back = [RedrivenRecord(entry.source.offset, entry.number, entry.at) for entry in entries]
         return Redrive(back=back, read_to=self._looked_to)

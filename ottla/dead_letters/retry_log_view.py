@@ -44,7 +44,7 @@ class RetryLogView:
                     self._claimed_at = min(self._claimed_at, record.offset)
             self._next = records[-1].offset + 1
 
-    async def write(self, wanted: Sequence[tuple[bytes | None, Redrive]]) -> int:
+    async def write(self, redrives: Sequence[tuple[bytes | None, Redrive]]) -> int:
         """Append a redrive record for each key. Returns how many of them count: the first ones.
 
         Those after another process's claim do not count and must be written again.
@@ -52,9 +52,9 @@ class RetryLogView:
         headers = RetryLogRecord(RetryRecordType.REDRIVE, self.claim).headers()
         self._claimed_at = NEVER
         sent = [
-            await self._logs.send(self._topic, self._partition, NewRecord(key, each.value(), headers))
-            for key, each in wanted
+            await self._logs.send(self._topic, self._partition, NewRecord(key, redrive.value(), headers))
+            for key, redrive in redrives
         ]
-        offsets = [await each for each in sent]
+        offsets = [await offset for offset in sent]
         await self.read_on()
         return sum(at < self._claimed_at for at in offsets)

@@ -19,10 +19,15 @@ class Inbox:
         if inbox.first_time(message):
             Payment.objects.create(...)
     ```
+
+    Args:
+        group: The consumer group of the handlers.
+        keep: How long a message is remembered. This must exceed the time after which it may be delivered again: through
+            retries, an outage, or a redriven dead letter.
+        using: The alias of the database in `DATABASES`.
     """
 
     def __init__(self, group: str, *, keep: Duration = "7d", using: str = DEFAULT_DB_ALIAS) -> None:
-        """group, keep: as for `ottla.database.Inbox`. using: the alias of the database in DATABASES."""
         self._group = group
         self._keep = timedelta(milliseconds=milliseconds(keep, "Inbox(keep)"))
         self._using = using
@@ -31,8 +36,13 @@ class Inbox:
     def first_time(self, message: Received) -> bool:
         """Return whether the message has had no effect yet, and record it in the current transaction.
 
-        If another transaction processes the same message, this waits for its end. Raises DatabaseError outside of
-        `transaction.atomic`.
+        If another transaction processes the same message, this waits for its end.
+
+        Args:
+            message: The message, or any object with its `id`.
+
+        Raises:
+            DatabaseError: It is called outside of `transaction.atomic`.
         """
         rows = rows_in_transaction("InboxMessage", self._using, "inbox.first_time")
         # The insert comes first: SQLite does not wait for its write lock in a transaction that has already read.

@@ -31,14 +31,20 @@ class Outbox:
     ```
 
     `ottla.App("shop", lifespan=outbox.running)` sends them, in this process or another one.
+
+    Args:
+        bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
+            `OTTLA_BOOTSTRAP`, the file in `OTTLA_CLIENT_CONFIG`, or a local cluster.
+        name: Services that share a database need different names, because each name has one sender.
+        using: The alias of the database in `DATABASES`.
+
+    Raises:
+        DatabaseError: The name is invalid.
     """
 
     def __init__(
         self, bootstrap: BootstrapOrConfig = None, *, name: str = "default", using: str = DEFAULT_DB_ALIAS
     ) -> None:
-        """bootstrap, name: as for `ottla.database.Outbox`. using: the alias of the database in DATABASES. Raises
-        DatabaseError.
-        """
         check_name(name)
         self._bootstrap = bootstrap
         self._name = name
@@ -55,10 +61,20 @@ class Outbox:
         deliver_at: datetime | None = None,
         ttl: Duration | None = None,
     ) -> None:
-        """Add a record that is sent when the current transaction is committed.
+        """Add a record that is sent when the current transaction is committed. It also raises the errors of
+        `ottla.database.Outbox.add`.
 
-        Parameters and errors are those of `ottla.database.Outbox.add`. Raises DatabaseError outside of
-        `transaction.atomic`.
+        Args:
+            topic: The name of the topic.
+            value: Bytes, text, None, or an object that is written as JSON.
+            key: Records with the same key keep their order.
+            headers: Pairs of a name and a value, which is bytes or None.
+            delay: The same as a duration, such as "5m". It begins with this call.
+            deliver_at: A time with a time zone, before which no consumer gets the record.
+            ttl: As for `App.send`. It includes the time in the outbox.
+
+        Raises:
+            DatabaseError: It is called outside of `transaction.atomic`.
         """
         columns = record_columns(topic, value, key, headers, delay, deliver_at, ttl)
         rows = rows_in_transaction("OutboxRecord", self._using, "outbox.add")

@@ -67,9 +67,9 @@ class RefusedWrites:
 
     def take(self) -> list[RetryAction]:
         """Return all writes, to try them again."""
-        found = [action for actions in self._actions.values() for action in actions]
+        writes = [action for actions in self._actions.values() for action in actions]
         self._actions.clear()
-        return found
+        return writes
 
 
 class ClaimedPartition(NamedTuple):
@@ -137,13 +137,13 @@ class ActionWriter:
             place = self._engine.place_of(offset)
             assert place is not None, f"record {offset} is not in the retry log"
             try:
-                found = await read_copy(place, self._retry_log, self._dead_letters)
+                record = await read_copy(place, self._retry_log, self._dead_letters)
             except RecordGoneError:
                 if self._engine.place_of(offset) == place:
                     raise
                 # The record was moved in the meantime.
             else:
-                return found._replace(offset=offset)
+                return record._replace(offset=offset)
 
     def release_if_stored(self, offset: int) -> None:
         """Release a record's memory once it is finished or in the retry log."""
@@ -154,8 +154,8 @@ class ActionWriter:
 
     async def _watch(self) -> None:
         while True:
-            key, wanted = await self._retry_log.redriven()
-            self._engine.redriven(key, wanted)
+            key, redrive = await self._retry_log.redriven()
+            self._engine.redriven(key, redrive)
             self._redrives += 1
             if self._engine.has_actions:
                 self._to_write.set()
@@ -172,10 +172,10 @@ class ActionWriter:
                 refused = self._refused.take()
             self._to_write.clear()
             self._writes = True
-            await self._write_some(refused)
-            while acts := self._engine.take():
-                for start in range(0, len(acts), MAX_UNCONFIRMED_WRITES):
-                    await self._write_some(acts[start : start + MAX_UNCONFIRMED_WRITES])
+            await self._write_actions(refused)
+            while actions := self._engine.take():
+                for start in range(0, len(actions), MAX_UNCONFIRMED_WRITES):
+                    await self._write_actions(actions[start : start + MAX_UNCONFIRMED_WRITES])
             if self._retry_log.length - 2 * self._engine.waiting > CLEAN_MIN:
                 await self._clean()
             # Records that were written after another member's claim do not count.
@@ -183,66 +183,72 @@ class ActionWriter:
             self._writes = False
             self._settled.set()
 
-    async def _write_some(self, acts: Sequence[RetryAction]) -> None:
+    async def _write_actions(self, actions: Sequence[RetryAction]) -> None:
         sent: list[tuple[RetryAction, Awaitable[int]]] = []
-        for act in acts:
-            if isinstance(act, CollectDeadLetters):
+        for action in actions:
+            if isinstance(action, CollectDeadLetters):
                 # This includes dead letters that are still being written.
                 await self._confirm(sent)
-                await self._gather(act)
-            elif self._refused and self._engine.key_of(act.offset) in self._refused:
-                self._refused.add(self._engine.key_of(act.offset), act)
+                await self._collect_dead_letters(action)
+            elif self._refused and self._engine.key_of(action.offset) in self._refused:
+                self._refused.add(self._engine.key_of(action.offset), action)
             else:
                 try:
-                    sent.append((act, await self._send(act)))
+                    sent.append((action, await self._send(action)))
                 except OttlaError as error:
-                    self._refuse(act, error)
+                    self._refuse(action, error)
         await self._confirm(sent)
 
-    def _refuse(self, act: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters, error: OttlaError) -> None:
+    def _refuse(
+        self, action: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters, error: OttlaError
+    ) -> None:
         """Have the record's key wait if the cluster refuses this record. Raises other errors."""
         if not refuses_record(error):
             raise error
-        self._refused.add(self._engine.key_of(act.offset), act)
+        self._refused.add(self._engine.key_of(action.offset), action)
         self._lines.write(
             logging.ERROR,
             "the record at %d cannot be copied to the %s, so its key waits, and others continue. The copy is tried "
             "again every minute: %s",
-            *(act.offset, "dead letters" if isinstance(act, SendToDeadLetters) else "retry log", error),
+            *(action.offset, "dead letters" if isinstance(action, SendToDeadLetters) else "retry log", error),
         )
 
     async def _confirm(self, sent: list[tuple[RetryAction, Awaitable[int]]]) -> None:
         # The keys with a refused copy. Their later copies name that one in `after`, so they do not count.
         incomplete: set[Hashable] = set()
-        for act, offset in sent:
-            assert not isinstance(act, CollectDeadLetters)
+        for action, offset in sent:
+            assert not isinstance(action, CollectDeadLetters)
             try:
                 at = await offset
             except OttlaError as error:
-                self._refuse(act, error)
-                if isinstance(act, StoreForRetry):
-                    incomplete.add(self._engine.key_of(act.offset))
+                self._refuse(action, error)
+                if isinstance(action, StoreForRetry):
+                    incomplete.add(self._engine.key_of(action.offset))
                 continue
-            if incomplete and isinstance(act, StoreForRetry) and (key := self._engine.key_of(act.offset)) in incomplete:
-                self._refused.add(key, act)
+            if (
+                incomplete
+                and isinstance(action, StoreForRetry)
+                and (key := self._engine.key_of(action.offset)) in incomplete
+            ):
+                self._refused.add(key, action)
                 continue
-            if isinstance(act, ResolveRetry):
+            if isinstance(action, ResolveRetry):
                 self._written_to = at
-            elif isinstance(act, SendToDeadLetters):
-                self.reasons.pop(act.offset, None)
+            elif isinstance(action, SendToDeadLetters):
+                self.reasons.pop(action.offset, None)
                 if self._health is not None:
                     self._health.given_up += 1
-            if isinstance(act, StoreAttempt) and act.begins:
+            if isinstance(action, StoreAttempt) and action.begins:
                 # A member that has lost the partition is fenced here, and handles no more records of the retry log.
                 await self._retry_log.until_seen(at)
-            self._engine.written(act, at)
-            self.release_if_stored(act.offset)
+            self._engine.written(action, at)
+            self.release_if_stored(action.offset)
             self._changed.set()
         sent.clear()
         self._unconfirmed.clear()
 
-    async def _send(self, act: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters) -> Awaitable[int]:
-        match act:
+    async def _send(self, action: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters) -> Awaitable[int]:
+        match action:
             case StoreForRetry(offset, tries):
                 mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, offset, FROM_SOURCE, tries)
                 key = self._engine.key_of(offset)
@@ -263,16 +269,18 @@ class ActionWriter:
                 reason = reason._replace(attempts=tries.calls)
                 return await self._dead_letters.send_to_dead_letters(self._source, record, reason, self._topic_id)
 
-    async def _gather(self, act: CollectDeadLetters) -> None:
+    async def _collect_dead_letters(self, action: CollectDeadLetters) -> None:
         """Redrive the dead letters of a key that were written after a user had read them."""
-        back, read_to = await self._dead_letters.of_key(self._source, act.key, act.read_to)
-        wanted = Redrive(back, (), read_to, opened=True)
-        sent = await self._retry_log.send(RetryLogRecord(RetryRecordType.REDRIVE), key=act.key, value=wanted.value())
+        back, read_to = await self._dead_letters.of_key(self._source, action.key, action.read_to)
+        redrive = Redrive(back, (), read_to, opened=True)
+        sent = await self._retry_log.send(
+            RetryLogRecord(RetryRecordType.REDRIVE), key=action.key, value=redrive.value()
+        )
         await self._retry_log.until_seen(await sent)
-        self._engine.redriven(act.key, wanted)
+        self._engine.redriven(action.key, redrive)
         self._changed.set()
         if back:
-            await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, [each.dead_letter for each in back])
+            await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, [redriven.dead_letter for redriven in back])
 
     async def _clean(self) -> None:
         """Write what still counts after a new claim, and delete everything before it."""

@@ -20,7 +20,7 @@ class BufferedRecords:
 
     def keep(self, records: Sequence[Record]) -> None:
         """Add records that are not here yet."""
-        sizes = {each.offset: QUEUED_BYTES + size_of(each) for each in records}
+        sizes = {record.offset: QUEUED_BYTES + size_of(record) for record in records}
         self.by_offset.update(zip(sizes, records, strict=True))
         self._sizes.update(sizes)
         self.size += sum(sizes.values())

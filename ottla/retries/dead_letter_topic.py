@@ -65,9 +65,11 @@ class DeadLetterTopic:
         """Return a dead letter, or an edited version of it, as it was in the source except for its offset. Raises
         RecordGoneError.
         """
-        found = await self._copies.record(at)
-        decoded = read(*found)
-        return found if decoded is None else found._replace(headers=decoded.headers, timestamp_ms=decoded.timestamp_ms)
+        stored = await self._copies.record(at)
+        decoded = read(*stored)
+        return (
+            stored if decoded is None else stored._replace(headers=decoded.headers, timestamp_ms=decoded.timestamp_ms)
+        )
 
     async def dead_letter(self, number: int) -> DeadLetterRecord:
         """Return a dead letter with its origin and reason. Raises RecordGoneError."""
@@ -80,25 +82,25 @@ class DeadLetterTopic:
         """Return the undecided dead letters of a key from the offset `start` on, and the offset up to which they were
         read.
         """
-        found: dict[int, RedrivenRecord] = {}
+        undecided: dict[int, RedrivenRecord] = {}
         at = start
         while records := await self._logs.read(self.topic, 0, at):
             for record in records:
                 at = record.offset + 1
                 decoded = read(*record)
                 if isinstance(decoded, DeadLetterDecision):
-                    _apply(decoded, found)
+                    _apply(decoded, undecided)
                 elif isinstance(decoded, DeadLetterRecord) and decoded.key == key and _is_of(decoded, source):
                     number = decoded.number
-                    found[number] = RedrivenRecord(decoded.source.offset, number, number)
-        return list(found.values()), at
+                    undecided[number] = RedrivenRecord(decoded.source.offset, number, number)
+        return list(undecided.values()), at
 
 
-def _apply(decision: DeadLetterDecision, found: dict[int, RedrivenRecord]) -> None:
+def _apply(decision: DeadLetterDecision, undecided: dict[int, RedrivenRecord]) -> None:
     for number in decision.about:
-        dead_letter = found.pop(number, None)
+        dead_letter = undecided.pop(number, None)
         if dead_letter is not None and decision.verdict is DeadLetterVerdict.EDITED:
-            found[number] = dead_letter._replace(at=decision.number)
+            undecided[number] = dead_letter._replace(at=decision.number)
 
 
 def _is_of(dead_letter: DeadLetterRecord, source: SourcePartition) -> bool:

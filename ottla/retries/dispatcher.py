@@ -41,30 +41,30 @@ BROKEN_OFF = FailureReason(message="its consumer's stream ended each time before
 
 
 class DispatchSettings(NamedTuple):
-    """How a partition's records are handed out.
-
-    delayed: the records' headers say when they are due. by_key: each record waits for the previous one with its key.
-    health: of the handler, shared by its partitions. process: in which the handlers run, None if not in this one.
-    """
+    """How a partition's records are handed out."""
 
     retry: Retry
     limits: HandlerLimits
     delayed: bool = False
+    """Whether the records' headers say when they are due."""
     by_key: bool = True
+    """Whether each record waits for the previous one with its key."""
     health: HandlerHealth | None = None
+    """The handler's health, which its partitions share."""
     process: ProcessCalls | None = None
+    """The process in which the handlers run; None if it is not this one."""
     dead_letter_expired: bool = False
 
 
 class PartitionState(NamedTuple):
-    """The state of a partition. offset: the first one that is neither processed nor in the retry log.
-
-    waiting: the number of records in the retry log. is_outage: see `HandlerHealth`.
-    """
+    """The progress of a partition, for monitoring."""
 
     offset: int
+    """The first offset that is neither processed nor in the retry log."""
     waiting: int
+    """The number of records in the retry log."""
     is_outage: bool
+    """Whether records wait because their handler fails for many keys."""
 
 
 class Dispatcher:
@@ -144,14 +144,14 @@ class Dispatcher:
             raise FencedError(f"{self.source} may belong to another member: the group has not accepted a commit")
 
     async def _give_up_orphans(self, orphans: Iterable[RetryingRecord]) -> None:
-        for each in orphans:
-            record = await read_copy(each.place, self._retry_log, self._dead_letters)
+        for orphan in orphans:
+            record = await read_copy(orphan.place, self._retry_log, self._dead_letters)
             log.error(
                 "%s was deleted and recreated: the record that was at %d goes from the retry log to the dead letters",
-                *(self.source.topic, each.offset),
+                *(self.source.topic, orphan.offset),
             )
             await (await self._dead_letters.send_to_dead_letters(self.source, record, ORPHANED, ""))
-            mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, each.offset, how=Resolution.ORPHANED)
+            mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, orphan.offset, how=Resolution.ORPHANED)
             await (await self._retry_log.send(mark))
 
     # Methods for the caller that handles the records.
@@ -161,9 +161,12 @@ class Dispatcher:
         engine = self._engine
         delayed, by_key = self._settings.delayed, self._settings.by_key
         needs_all = engine.fetched(
-            [(each.offset, each.key if by_key else None, due_ms(each.headers) if delayed else 0) for each in records]
+            [
+                (record.offset, record.key if by_key else None, due_ms(record.headers) if delayed else 0)
+                for record in records
+            ]
         )
-        self.buffered.keep(records if needs_all else [each for each in records if engine.needs(each.offset)])
+        self.buffered.keep(records if needs_all else [record for record in records if engine.needs(record.offset)])
         self._signal_change()
 
     def skip_to(self, offset: int) -> None:

@@ -11,9 +11,9 @@ from ottla.errors import ErrorCode, OttlaError
 
 log = logging.getLogger("ottla")
 
-FIRST_S, MOST_S = 0.1, 5.0
-SAID_EVERY_S = 60.0
-OVER_S = 30.0
+INITIAL_BACKOFF_S, MAX_BACKOFF_S = 0.1, 5.0
+LOG_INTERVAL_S = 60.0
+RESET_AFTER_S = 30.0
 """After this long without a failure, the next one counts as a new outage."""
 
 LASTING = frozenset(
@@ -40,7 +40,7 @@ def is_outage(error: BaseException) -> bool:
     where the error was caught.
     """
     if isinstance(error, BaseExceptionGroup):
-        return all(is_outage(each) for each in error.exceptions)
+        return all(is_outage(cause) for cause in error.exceptions)
     if isinstance(error, asyncio.CancelledError):
         # gRPC raises it when a connection is closed.
         return not cancelled_by_us()
@@ -55,21 +55,21 @@ class Outage:
     def __init__(self, what: str) -> None:
         """what: what is impossible during the outage; it begins the log message."""
         self._what = what
-        self._pause_s = FIRST_S
-        self._failed_s = self._said_s = float("-inf")
+        self._pause_s = INITIAL_BACKOFF_S
+        self._failed_s = self._logged_s = float("-inf")
 
     def failed(self, error: BaseException, now_s: float) -> float:
         """Note a failed attempt. Returns how many seconds to wait."""
-        if now_s - self._failed_s > OVER_S:
-            self._pause_s, self._said_s = FIRST_S, float("-inf")
-        if now_s - self._said_s >= SAID_EVERY_S:
-            self._said_s = now_s
+        if now_s - self._failed_s > RESET_AFTER_S:
+            self._pause_s, self._logged_s = INITIAL_BACKOFF_S, float("-inf")
+        if now_s - self._logged_s >= LOG_INTERVAL_S:
+            self._logged_s = now_s
             # SQLAlchemy's errors continue with the statement and a link.
             reason = str(error).partition("\n")[0] or repr(error)
             log.warning("%s; retrying: %s", self._what, reason)
         pause_s = self._pause_s
         self._failed_s = now_s + pause_s
-        self._pause_s = min(2 * pause_s, MOST_S)
+        self._pause_s = min(2 * pause_s, MAX_BACKOFF_S)
         return pause_s
 
 

@@ -149,7 +149,7 @@ class PartitionWorker:
         try:
             await self._owner.commit(position)
         except BaseException as error:
-            if not _may_pass(error):
+            if not _is_transient(error):
                 raise
             # Another member owns the partition, or will soon, or the cluster does not respond.
             log.info("%s: not committed: %s", self.source, error)
@@ -178,14 +178,14 @@ class PartitionWorker:
             try:
                 await self._serve()
             except BaseException as error:
-                if not _may_pass(error):
+                if not _is_transient(error):
                     raise
                 pause_s = outage.failed(error, loop.time())
                 if on_error is not None:
                     on_error(error)
             await self._until_leaving(pause_s)
             # A fenced member may have lost the partition without knowing it; the coordinator knows.
-            while not self._leaving.is_set() and not await self._is_ours():
+            while not self._leaving.is_set() and not await self._is_still_owner():
                 pause_s = min(2 * pause_s, PAUSE_MAX_S)
                 await self._until_leaving(pause_s)
 
@@ -203,22 +203,22 @@ class PartitionWorker:
         try:
             async with asyncio.timeout(SETTLE_S):
                 settled = await dispatcher.settle()
-                kept = await self.commit(dispatcher.position) and settled
+                is_committed = await self.commit(dispatcher.position) and settled
         except TimeoutError:
             log.warning("%s: the cluster does not respond, so some records will be handled again", self.source)
             return False
-        if kept:
+        if is_committed:
             try:
                 async with asyncio.timeout(LEAVE_TIMEOUT_S):
                     await dispatcher.leave()
             except BaseException as error:
-                if not _may_pass(error):
+                if not _is_transient(error):
                     raise
                 # When the whole cluster shuts down, no broker accepts the record. Nothing is lost by that.
                 log.info("%s: left without a record in the retry log: %s", self.source, error)
-        return kept
+        return is_committed
 
-    async def _is_ours(self) -> bool:
+    async def _is_still_owner(self) -> bool:
         """Return whether the coordinator still accepts commits from this member."""
         # Commit finished records before the next claim, so that they are not handled again.
         position = self._committed if self._former is None else self._former.position
@@ -237,10 +237,10 @@ class PartitionWorker:
 
     async def _serve(self) -> None:
         async with self._owner.turn():
-            found = await self._claim()
-        if found is None:
+            claimed = await self._claim()
+        if claimed is None:
             return
-        dispatcher, offset = found
+        dispatcher, offset = claimed
         executor = self._owner.open(dispatcher, offset)
         self.dispatcher, self._executor, self._former = dispatcher, executor, None
         max_wait_s = self._drain_s
@@ -281,7 +281,7 @@ class PartitionWorker:
             executor.wake()
 
 
-def _may_pass(error: BaseException) -> bool:
+def _is_transient(error: BaseException) -> bool:
     """Return whether the work may succeed later. Missing rights for one partition must not end the work on others."""
     return isinstance(error, OttlaError) or is_outage(error)
 

@@ -5,7 +5,7 @@ from collections import OrderedDict
 from ottla.records.record import Record
 from ottla.retries.ports import Logs, RecordGoneError
 
-KEPT_BYTES = 4 << 20
+CACHE_BYTES = 4 << 20
 READ_BYTES = 256 << 10
 RECORD_BYTES, HEADER_BYTES = 300, 150
 """The memory per record and per header, in addition to their content."""
@@ -20,24 +20,24 @@ class RecordLookup:
         self._logs = logs
         self._topic = topic
         self._partition = partition
-        self._kept: OrderedDict[int, Record] = OrderedDict()
+        self._cache: OrderedDict[int, Record] = OrderedDict()
         self._bytes = 0
 
     async def record(self, offset: int) -> Record:
         """Return the record at an offset. Raises RecordGoneError."""
-        found = self._kept.get(offset)
-        if found is not None:
-            self._kept.move_to_end(offset)
-            return found
+        cached = self._cache.get(offset)
+        if cached is not None:
+            self._cache.move_to_end(offset)
+            return cached
         records = await self._logs.read(self._topic, self._partition, offset, READ_BYTES)
         if not records or records[0].offset != offset:
             raise RecordGoneError(f"{self._topic}-{self._partition} has no record at offset {offset} any more")
-        for each in records:
-            if each.offset not in self._kept:
-                self._kept[each.offset] = each
-                self._bytes += size_of(each)
-        while self._bytes > KEPT_BYTES:
-            self._bytes -= size_of(self._kept.popitem(last=False)[1])
+        for record in records:
+            if record.offset not in self._cache:
+                self._cache[record.offset] = record
+                self._bytes += size_of(record)
+        while self._bytes > CACHE_BYTES:
+            self._bytes -= size_of(self._cache.popitem(last=False)[1])
         return records[0]
 
 

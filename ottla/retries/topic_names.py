@@ -9,7 +9,7 @@ from collections.abc import Collection
 
 NAME_MAX = 249
 RETRY_LOG, DEAD_LETTERS, REPLIES, SCHEDULE = "retry-log", "dead-letters", "replies", "schedule"
-SUFFIXES = tuple(f".{each}" for each in (RETRY_LOG, DEAD_LETTERS, REPLIES, SCHEDULE))
+SUFFIXES = tuple(f".{ending}" for ending in (RETRY_LOG, DEAD_LETTERS, REPLIES, SCHEDULE))
 GROUP_MAX = 160
 """The characters of a group's name that its topics show."""
 _PLAIN_GROUP = re.compile(r"\w+([.-]\w+)*", re.ASCII)
@@ -71,11 +71,11 @@ def takes_copies(topic: str) -> bool:
     return topic.endswith((f".{RETRY_LOG}", f".{DEAD_LETTERS}"))
 
 
-def _name(prefix: str, wanted: str, ending: str) -> str:
+def _name(prefix: str, subject: str, ending: str) -> str:
     """Build a valid topic name. Invalid characters are replaced; a hash then keeps the names distinct."""
-    name, room = re.sub(r"[^a-zA-Z0-9._-]", "-", wanted), NAME_MAX - len(prefix) - len(ending) - 1
-    if name != wanted or len(name) > room:
-        name = f"{name[: room - 9]}-{_digest(wanted)[:8]}"
+    name, room = re.sub(r"[^a-zA-Z0-9._-]", "-", subject), NAME_MAX - len(prefix) - len(ending) - 1
+    if name != subject or len(name) > room:
+        name = f"{name[: room - 9]}-{_digest(subject)[:8]}"
     return f"{prefix}{name}.{ending}"
 
 

@@ -12,16 +12,15 @@ from ottla.retries.core.retry_log_state import RecordLocation
 
 
 class HandlerCall(NamedTuple):
-    """Call the handler.
-
-    attempt: counted from 1. place: where the record's copy is, if it is in the retry log. alone: consumers ended
-    while they had the record and this is its last attempt, so no other record may be handled meanwhile.
-    """
+    """Call the handler."""
 
     offset: int
     attempt: int
+    """It is counted from 1."""
     place: RecordLocation | None
+    """Where the record's copy is, if it is in the retry log."""
     alone: bool = False
+    """Consumers ended while they had the record and this is its last attempt, so no other may run meanwhile."""
 
 
 class StoreForRetry(NamedTuple):
@@ -32,12 +31,13 @@ class StoreForRetry(NamedTuple):
 
 
 class StoreAttempt(NamedTuple):
-    """Write to the retry log how often a record was tried. begins: its handler is called next."""
+    """Write to the retry log how often a record was tried."""
 
     offset: int
     dead_letter: int
     tries: Attempts
     begins: bool
+    """Whether its handler is called next."""
 
 
 class ResolveRetry(NamedTuple):
@@ -50,15 +50,15 @@ class ResolveRetry(NamedTuple):
 
 
 class SendToDeadLetters(NamedTuple):
-    """Copy a record to the dead letters. follows: it was not tried, because an earlier record of its key is there.
-    unwanted: a user has given it up.
-    """
+    """Copy a record to the dead letters."""
 
     offset: int
     tries: Attempts
     place: RecordLocation | None
     follows: bool
+    """It was not tried, because an earlier record of its key is a dead letter."""
     unwanted: bool = False
+    """A user has given it up."""
 
 
 class CollectDeadLetters(NamedTuple):

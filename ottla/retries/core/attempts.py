@@ -19,22 +19,24 @@ NOT_YET = -1
 
 
 class Attempts(NamedTuple):
-    """The attempts at one record. Times are in milliseconds since the epoch.
-
-    calls: of the handler so far. due_ms: when the next call is due. how: the state after the last call, see above.
-    excused: calls that do not count, because of an outage or because another record may have crashed the process.
-    failed_ms: the first failure. crashes: how many of the last calls ended with their process. proven: whether
-    another key has succeeded since the first failure. reason: the last failure.
-    """
+    """The attempts at one record. Times are in milliseconds since the epoch."""
 
     calls: int = 0
+    """The number of calls of the handler so far."""
     due_ms: int = 0
+    """When the next call is due."""
     how: str = ""
+    """The state after the last call: one of the constants above, or ""."""
     excused: int = 0
+    """The calls that do not count, because of an outage or because another record may have crashed the process."""
     failed_ms: int = NOT_YET
+    """The time of the first failure."""
     crashes: int = 0
+    """How many of the last calls ended with their process."""
     proven: bool = False
+    """Whether another key has succeeded since the first failure."""
     reason: str = ""
+    """The text of the last failure."""
 
     @property
     def counted(self) -> int:

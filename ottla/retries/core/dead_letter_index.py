@@ -23,20 +23,19 @@ class DeadLetterStatus(StrEnum):
 
 
 class DeadLetterEntry(NamedTuple):
-    """A dead letter without its value.
-
-    number: its offset in the dead-letter topic. at: the offset of the record that has its value: the dead letter
-    itself, or its last edited version. source: where the group has read the record.
-    """
+    """A dead letter without its value."""
 
     number: int
+    """Its offset in the dead-letter topic."""
     origin: RecordOrigin
     reason: FailureReason
     key: bytes | None
     died_ms: int
     at: int
+    """The offset of the record that has its value: the dead letter itself, or its last edited version."""
     status: DeadLetterStatus
     source: SourcePosition
+    """Where the group has read the record."""
 
 
 class DeadLetterIndex:
@@ -53,22 +52,20 @@ class DeadLetterIndex:
         if isinstance(record, DeadLetterRecord):
             reason = record.reason._replace(trace="")
             self._entries[number] = DeadLetterEntry(
-                *(
-                    number,
-                    record.origin,
-                    reason,
-                    record.key,
-                    record.died_ms,
-                    number,
-                    DeadLetterStatus.WAITING,
-                    record.source,
-                )
+                number=number,
+                origin=record.origin,
+                reason=reason,
+                key=record.key,
+                died_ms=record.died_ms,
+                at=number,
+                status=DeadLetterStatus.WAITING,
+                source=record.source,
             )
         elif record is not None:
-            for each in record.about:
-                entry = self._entries.get(each)
+            for dead_letter in record.about:
+                entry = self._entries.get(dead_letter)
                 if entry is not None:
-                    self._entries[each] = _decided(entry, record)
+                    self._entries[dead_letter] = _decided(entry, record)
 
     def __len__(self) -> int:
         return len(self._entries)

@@ -54,17 +54,16 @@ class SourcePosition(NamedTuple):
 
 
 class FailureReason(NamedTuple):
-    """Why a record was given up.
-
-    exception: the qualified name of the exception's class. attempts: how often the handler was called. non_retryable:
-    more attempts would have been useless; this is not stored.
-    """
+    """Why a record was given up."""
 
     exception: str = ""
+    """The qualified name of the exception's class."""
     message: str = ""
     trace: str = ""
     attempts: int = 0
+    """How often the handler was called."""
     non_retryable: bool = False
+    """More attempts would have been useless. This is not stored."""
 
     def __str__(self) -> str:
         """Return the text for a log line."""
@@ -72,10 +71,7 @@ class FailureReason(NamedTuple):
 
 
 class DeadLetterRecord(NamedTuple):
-    """A record that was given up. headers: its original headers. died_ms: when it was given up, since the epoch.
-    read_from: None for a record that the group has read at its origin. A group that handles the dead letters of another
-    one has read them elsewhere.
-    """
+    """A record that was given up."""
 
     number: int
     origin: RecordOrigin
@@ -83,8 +79,13 @@ class DeadLetterRecord(NamedTuple):
     key: bytes | None
     value: bytes | None
     headers: tuple[Header, ...]
+    """The record's original headers."""
     died_ms: int
+    """When it was given up, since the epoch."""
     read_from: SourcePosition | None = None
+    """None if the group has read the record at its origin. A group that handles the dead letters of another one has
+    read them elsewhere.
+    """
 
     @property
     def source(self) -> SourcePosition:
@@ -159,22 +160,22 @@ def read(
     """Parse a record of the topic; returns None for a record that was not written by Ottla or Spring Kafka. Raises
     UnknownFormatError.
     """
-    found = dict(headers)
+    by_name = dict(headers)
     try:
-        formats.DEAD_LETTER_RECORD.check(int(found.get(VERSION[0]) or 1), f"dead letter {number}")
-        if DECISION in found:
-            verdict = DeadLetterVerdict(_text(found, DECISION))
-            about = tuple(map(int, _text(found, ABOUT).split(",")))
-            stamp_ms = int(_text(found, TIMESTAMP) or -1)
+        formats.DEAD_LETTER_RECORD.check(int(by_name.get(VERSION[0]) or 1), f"dead letter {number}")
+        if DECISION in by_name:
+            verdict = DeadLetterVerdict(_text(by_name, DECISION))
+            about = tuple(map(int, _text(by_name, ABOUT).split(",")))
+            stamp_ms = int(_text(by_name, TIMESTAMP) or -1)
             return DeadLetterDecision(number, verdict, about, key, value, unescape(headers), timestamp_ms, stamp_ms)
-        origin = _origin(found)
-        attempts = int(_text(found, f"{PREFIX}attempts") or 0)
-        read_from = _read_from(found)
+        origin = _origin(by_name)
+        attempts = int(_text(by_name, f"{PREFIX}attempts") or 0)
+        read_from = _read_from(by_name)
     except ValueError:
         return None
     if origin is None:
         return None
-    exception, message, trace = (_text(found, f"{PREFIX}exception-{name}") for name in _EXCEPTION)
+    exception, message, trace = (_text(by_name, f"{PREFIX}exception-{name}") for name in _EXCEPTION)
     reason = FailureReason(exception, message, trace, attempts)
     return DeadLetterRecord(number, origin, reason, key, value, unescape(headers), timestamp_ms, read_from)
 
@@ -192,26 +193,26 @@ def has_dead_letters_of(topic: str, origin: str) -> bool:
     return has_spring_name or topic.endswith(".dead-letters")
 
 
-def _origin(found: Mapping[str, bytes | None]) -> RecordOrigin | None:
+def _origin(by_name: Mapping[str, bytes | None]) -> RecordOrigin | None:
     """Return the origin of a record that was given up; None for another record, or if its headers are damaged."""
     try:
         return RecordOrigin(
-            _text(found, f"{PREFIX}original-topic"),
-            _number(">i", found[f"{PREFIX}original-partition"]),
-            _number(">q", found[f"{PREFIX}original-offset"]),
-            _number(">q", found[f"{PREFIX}original-timestamp"]),
-            _text(found, f"{PREFIX}original-consumer-group"),
-            _text(found, f"{PREFIX}original-topic-id"),
+            _text(by_name, f"{PREFIX}original-topic"),
+            _number(">i", by_name[f"{PREFIX}original-partition"]),
+            _number(">q", by_name[f"{PREFIX}original-offset"]),
+            _number(">q", by_name[f"{PREFIX}original-timestamp"]),
+            _text(by_name, f"{PREFIX}original-consumer-group"),
+            _text(by_name, f"{PREFIX}original-topic-id"),
         )
     except (KeyError, struct.error):
         return None
 
 
-def _read_from(found: Mapping[str, bytes | None]) -> SourcePosition | None:
+def _read_from(by_name: Mapping[str, bytes | None]) -> SourcePosition | None:
     """Return where the group has read a former dead letter. Raises ValueError for a damaged header."""
-    if READ_FROM not in found:
+    if READ_FROM not in by_name:
         return None
-    topic, partition, offset = _text(found, READ_FROM).split(" ")
+    topic, partition, offset = _text(by_name, READ_FROM).split(" ")
     return SourcePosition(topic, int(partition), int(offset))
 
 
@@ -227,10 +228,10 @@ def _origin_headers(origin: RecordOrigin) -> list[Header]:
     return [(f"{PREFIX}original-{name}", value) for name, value in fields.items() if value]
 
 
-def _text(found: Mapping[str, bytes | None], name: str) -> str:
-    return (found.get(name) or b"").decode(errors="replace")
+def _text(by_name: Mapping[str, bytes | None], name: str) -> str:
+    return (by_name.get(name) or b"").decode(errors="replace")
 
 
-def _number(form: str, found: bytes | None) -> int:
-    number: int = struct.unpack(form, found or b"")[0]
+def _number(form: str, data: bytes | None) -> int:
+    number: int = struct.unpack(form, data or b"")[0]
     return number

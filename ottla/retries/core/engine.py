@@ -35,7 +35,7 @@ from ottla.retries.core.retry_log_state import RecordLocation, RetryingRecord, R
 from ottla.retries.core.retry_summary import RetrySummary
 from ottla.retries.core.source_progress import SourceProgress
 
-CAREFUL_RECORDS = 2000
+SERIAL_RECORDS = 2000
 """How many records are handled one by one after crashes whose cause is unknown."""
 
 
@@ -68,9 +68,9 @@ class RetryEngine:
         self._writes = PendingWrites()
         self._attempt_logged: deque[PendingRecord] = deque()
         crashes_unseen = retry_state.claims_in_vain >= CRASHES_TOGETHER and not retry_state.has_suspects
-        careful = min(self._limits.window, CAREFUL_RECORDS) if self._crashes_count and crashes_unseen else 0
+        serial_records = min(self._limits.window, SERIAL_RECORDS) if self._crashes_count and crashes_unseen else 0
         self._calls = calls or PartitionCalls()
-        self._scheduler = KeyScheduler(self._limits, self._health, self._calls, careful)
+        self._scheduler = KeyScheduler(self._limits, self._health, self._calls, serial_records)
         self._moves = RecordMoves(
             retry.after_exhaustion, retry_state, self._records, self._progress, self._writes, self._scheduler
         )
@@ -130,7 +130,7 @@ class RetryEngine:
                     self._moves.give_up(item)
                     continue
             # Of records that are handled one by one, only the last can be the cause of a crash.
-            crashes = max(item.tries.crashes, self._scheduler.is_careful) + 1 if self._crashes_count else 0
+            crashes = max(item.tries.crashes, self._scheduler.is_serial) + 1 if self._crashes_count else 0
             if not self._scheduler.take_slot(item, now_ms):
                 return self._call(item)
             due_ms = now_ms + self._retry.backoff.after(item.tries.calls + 1)
@@ -204,7 +204,7 @@ class RetryEngine:
             return True
         offsets, keys, dues_ms = zip(*records, strict=True)
         # Retries and new records take turns only in the queues of the scheduler.
-        may_wait = any(dues_ms) or self.waiting_for_retry or self._scheduler.is_careful
+        may_wait = any(dues_ms) or self.waiting_for_retry or self._scheduler.is_serial
         if not may_wait and offsets[0] > self._retry_state.last_offset and self._progress.fetch_consecutive(offsets):
             self._first.add_waiting(offsets[0], keys)
             return True
@@ -397,10 +397,10 @@ class RetryEngine:
         if item is not None and item.stage is IN_RETRY_LOG:
             item.place = place
 
-    def redriven(self, key: bytes | None, wanted: Redrive) -> None:
+    def redriven(self, key: bytes | None, redrive: Redrive) -> None:
         """Apply a record of the retry log that redrives or discards dead letters."""
         self._first.move_all()
-        self._moves.redriven(key, wanted)
+        self._moves.redriven(key, redrive)
 
     def prepare_last_commit(self) -> None:
         """Move the unfinished records to the retry log if a commit could not list the finished ones between them."""

@@ -108,14 +108,14 @@ def decode(committed: int, metadata: str) -> Sequence[OffsetRange]:
         numbers = _numbers(base64.b64decode(metadata.removeprefix(_prefix(committed)).partition(";")[0], validate=True))
     except (binascii.Error, ValueError):
         return ()
-    found = []
+    spans = []
     at = committed
     for gap, length in zip(numbers[::2], numbers[1::2], strict=False):
         if gap <= 0 or length <= 0:
             return ()
-        found.append(OffsetRange(at + gap, at + gap + length))
-        at = found[-1].end
-    return found
+        spans.append(OffsetRange(at + gap, at + gap + length))
+        at = spans[-1].end
+    return spans
 
 
 def _prefix(committed: int) -> str:
@@ -130,13 +130,13 @@ def _put(target: bytearray, number: int) -> None:
 
 
 def _numbers(data: bytes) -> list[int]:
-    found, number, shift = [], 0, 0
+    numbers, number, shift = [], 0, 0
     for byte in data:
         number |= (byte & 127) << shift
         shift += 7
         if byte < 128:
-            found.append(number)
+            numbers.append(number)
             number = shift = 0
-    if shift or len(found) % 2:
+    if shift or len(numbers) % 2:
         raise ValueError("cut off")
-    return found
+    return numbers

@@ -60,12 +60,12 @@ class FirstAttempts:
 
     def end_call(self, offset: int) -> tuple[bytes | None, int] | None:
         """Remove a record that has succeeded. Returns its key and start time; None if it is in `PendingRecords`."""
-        found = self._running.pop(offset, None)
-        if found is not None:
-            self._running_keys.pop(found[0], None)
+        call = self._running.pop(offset, None)
+        if call is not None:
+            self._running_keys.pop(call[0], None)
         elif self._batch:
             self._move_batch()
-        return found
+        return call
 
     def begin_batch(self, count: int, now_ms: int) -> range:
         """Begin the first waiting records in one call and return their offsets. No other record may be unfinished."""

@@ -33,11 +33,7 @@ class AfterDeadLetter(Enum):
 
 
 class PendingRecord(msgspec.Struct, eq=False):
-    """A record that is not finished.
-
-    runs: it is being handled. called: its handler was called. unacknowledged: the handler has returned and settles the
-    record later, so it occupies no slot. leaves: the record that resolves it is being written.
-    """
+    """A record that is not finished."""
 
     offset: int
     queue: "KeyQueue"
@@ -53,10 +49,14 @@ class PendingRecord(msgspec.Struct, eq=False):
     successes_at_call: int = 0
     """`HandlerHealth.successes` when the latest call began."""
     runs: bool = False
+    """It has a slot, or waits for its acknowledgment."""
     called: bool = False
+    """Its handler was called."""
     unacknowledged: bool = False
+    """The handler has returned and settles the record later, so it occupies no slot."""
     alone: bool = False
     leaves: bool = False
+    """The record that resolves it is being written."""
     given_up: bool = False
     unwanted: bool = False
     """A user has given it up while it was running."""
@@ -70,14 +70,14 @@ class PendingRecord(msgspec.Struct, eq=False):
 
 
 class KeyQueue(msgspec.Struct, eq=False):
-    """A queue of unfinished records. name: the key, or the offset of a record without one. in_retry_log: new records go
-    to the retry log, too.
-    """
+    """The unfinished records of one key."""
 
     name: bytes | int
+    """The key, or the offset of a record without one."""
     items: list[PendingRecord] = []
     """Most keys have one record. For these, a list takes a fraction of the time and memory of a deque."""
     in_retry_log: bool = False
+    """Whether new records go to the retry log, too."""
     follows: AfterDeadLetter | None = None
     read_to: int = NOT_YET
     """The offset up to which the redriven dead letters were read."""

@@ -16,28 +16,32 @@ WAITING_MAX = 100_000
 
 
 class HandlerLimits(NamedTuple):
-    """Limits for records in flight.
-
-    concurrency: how many handlers run at a time. window: how many unfinished records may be in memory. together: one
-    call of the handler gets many records. Several may have the same key, unless the key is in the retry log.
-    exact_commits: hold records back before a commit could not list all finished ones.
-    """
+    """Limits for records in flight."""
 
     concurrency: int = 16
+    """How many handlers run at a time."""
     window: int = WAITING_MAX
+    """How many unfinished records may be in memory."""
     together: bool = False
+    """One call gets many records. Several may have the same key, unless the key is in the retry log."""
     exact_commits: bool = False
+    """Records are held back before a commit could not list all finished ones."""
 
 
 class KeyScheduler:
-    """Holds keys until their first record is due and a slot is free."""
+    """Holds keys until their first record is due and a slot is free.
 
-    def __init__(self, limits: HandlerLimits, health: HandlerHealth, calls: PartitionCalls, careful: int) -> None:
-        """careful: this many records of the source are handled one by one, and each attempt is logged first."""
+    Args:
+        serial_records: This many records of the source are handled one by one, and each attempt is logged first.
+    """
+
+    def __init__(
+        self, limits: HandlerLimits, health: HandlerHealth, calls: PartitionCalls, serial_records: int
+    ) -> None:
         self._limits = limits
         self._health = health
         self._calls = calls
-        self._careful = careful
+        self._serial_records = serial_records
         self._ready: deque[KeyQueue] = deque()
         self._ready_retries: deque[KeyQueue] = deque()
         self._urgent: deque[KeyQueue] = deque()
@@ -107,8 +111,8 @@ class KeyScheduler:
         if item.stage is IN_RETRY_LOG:
             self._running_retries += 1
             return True
-        if self._careful:
-            self._careful -= 1
+        if self._serial_records:
+            self._serial_records -= 1
             return True
         return item.tries.crashes > 0
 
@@ -146,9 +150,9 @@ class KeyScheduler:
             self._calls.share()
 
     @property
-    def is_careful(self) -> bool:
+    def is_serial(self) -> bool:
         """Whether records are handled one by one, because one of them has crashed several processes."""
-        return self._careful > 0
+        return self._serial_records > 0
 
     @property
     def has_keys(self) -> bool:
@@ -175,7 +179,7 @@ class KeyScheduler:
     @property
     def _slots(self) -> int:
         is_paused = self._health.is_outage and not self._urgent
-        return 1 if is_paused or self._careful else self._limits.concurrency
+        return 1 if is_paused or self._serial_records else self._limits.concurrency
 
     def _choose(self) -> KeyQueue | None:
         """Choose the next key. Keys in the retry log get at most half of the slots, because their handlers may fail

@@ -26,14 +26,14 @@ def rewritten_records(engine: RetryEngine) -> Iterator[RewrittenRecord]:
     """Return the records to write, in order; the caller sets the new claim in them. Nothing else may be written
     meanwhile. If dead letters were redriven meanwhile, the old records must stay.
     """
-    for each in engine.in_retry_log():
-        facts = each.offset, each.dead_letter, each.tries
-        if not each.place.among_dead_letters:
-            yield RewrittenRecord(each.key, attempt_mark(RetryRecordType.IN_RETRY_LOG, *facts), place=each.place)
+    for waiting in engine.in_retry_log():
+        facts = waiting.offset, waiting.dead_letter, waiting.tries
+        if not waiting.place.among_dead_letters:
+            yield RewrittenRecord(waiting.key, attempt_mark(RetryRecordType.IN_RETRY_LOG, *facts), place=waiting.place)
             continue
-        back = Redrive((RedrivenRecord(each.offset, each.dead_letter, each.place.at),))
-        yield RewrittenRecord(each.key, RetryLogRecord(RetryRecordType.REDRIVE), back.value())
-        yield RewrittenRecord(each.key, attempt_mark(RetryRecordType.ATTEMPT, *facts))
+        back = Redrive((RedrivenRecord(waiting.offset, waiting.dead_letter, waiting.place.at),))
+        yield RewrittenRecord(waiting.key, RetryLogRecord(RetryRecordType.REDRIVE), back.value())
+        yield RewrittenRecord(waiting.key, attempt_mark(RetryRecordType.ATTEMPT, *facts))
     for mark in engine.counted():
         yield RewrittenRecord(None, mark)
     for key, read_to in engine.closed():

@@ -22,10 +22,10 @@ class RetryError(OttlaError, ValueError):
 
 def delay_ms(delay: Duration, what: str) -> int:
     """Convert the delay before a retry to milliseconds. what: the name of the parameter. Raises DurationError."""
-    found_ms = milliseconds(delay, what)
-    if found_ms > DELAY_MAX_MS:
+    length_ms = milliseconds(delay, what)
+    if length_ms > DELAY_MAX_MS:
         raise DurationError(f"{what}={delay!r} is too long: use a delay of at most 366 days, not a point in time")
-    return found_ms
+    return length_ms
 
 
 def attempt_count(count: object, what: str) -> int:
@@ -39,10 +39,10 @@ def exception_types(given: object, what: str) -> tuple[type[BaseException], ...]
     """Convert one exception class or several to a tuple. what: the name of the parameter. Raises RetryError."""
     if isinstance(given, UnionType):
         given = given.__args__
-    found = tuple(given) if isinstance(given, Iterable) else (given,)
-    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
+    classes = tuple(given) if isinstance(given, Iterable) else (given,)
+    if not all(isinstance(kind, type) and issubclass(kind, BaseException) for kind in classes):
         raise RetryError(f"{what}={given!r} is invalid: use exception classes, such as KeyError or [KeyError, OSError]")
-    return found
+    return classes
 
 
 class AfterExhaustion(StrEnum):
@@ -57,10 +57,19 @@ class AfterExhaustion(StrEnum):
 
 
 class Exponential:
-    """Exponential backoff with a limit: `Exponential("200ms", "1m")`."""
+    """Exponential backoff with a limit: `Exponential("200ms", "1m")`.
+
+    Args:
+        initial: The delay after the first failure.
+        maximum: The longest delay.
+        multiplier: The factor from one delay to the next.
+
+    Raises:
+        DurationError: A duration is invalid.
+        RetryError: The delays would decrease, or the multiplier is above 1000.
+    """
 
     def __init__(self, initial: Duration = "1s", maximum: Duration = "1m", multiplier: float = 2.0) -> None:
-        """Raises DurationError, and RetryError if the delays would decrease."""
         self.initial_ms = delay_ms(initial, "Exponential(initial)")
         self.maximum_ms = delay_ms(maximum, "Exponential(maximum)")
         self.multiplier = multiplier
@@ -81,7 +90,11 @@ class Exponential:
     __hash__ = None  # type: ignore[assignment]
 
     def after(self, attempts: int) -> int:
-        """Return the delay in milliseconds after this many failures."""
+        """Return the delay before the next attempt, in milliseconds.
+
+        Args:
+            attempts: The number of failures so far.
+        """
         # Larger exponents overflow a float.
         steps = min(attempts - 1, 64)
         return int(min(self.initial_ms * self.multiplier**steps, self.maximum_ms))
@@ -96,7 +109,24 @@ def as_backoff(backoff: Exponential | Duration, what: str) -> Exponential:
 
 
 class Retry:
-    """Configures how often a record is tried, how long to wait between attempts, and what happens after the last."""
+    """Configures how often a record is tried, how long to wait between attempts, and what happens after the last.
+
+    Args:
+        attempts: The total number of calls of the handler.
+        backoff: The delays between attempts, by default `Exponential()`. A duration such as "5s" is a fixed delay.
+        after_exhaustion: What happens to a key after one of its records became a dead letter. With "skip" it continues,
+            with "follow" its later records become dead letters, too, and with "block" it waits for a redrive or
+            discard.
+        non_retryable: Exceptions after which a record is given up at once.
+        outage_timeout: How long a record without attempts left is retried while no other key succeeds. After a success
+            it gets its attempts once more. With "0s" it is always given up after its last attempt.
+        in_memory: The number of attempts before a record is copied to the retry log.
+        in_memory_for: How long these attempts may take.
+
+    Raises:
+        RetryError: An option is invalid.
+        DurationError: A duration is invalid.
+    """
 
     def __init__(
         self,
@@ -109,14 +139,6 @@ class Retry:
         in_memory: int = 3,
         in_memory_for: Duration = "5s",
     ) -> None:
-        """attempts: the total number of calls of the handler. non_retryable: exceptions after which a record is given
-        up at once. after_exhaustion: "skip", "follow" or "block", see AfterExhaustion. outage_timeout: how long a
-        record without attempts left is retried while no other key succeeds; after a success it gets its attempts once
-        more. "0s": it is always given up after its last attempt. in_memory, in_memory_for: the number and duration of
-        the attempts before a record is copied to the retry log. Raises RetryError and DurationError.
-
-        backoff: the delays between attempts, by default `Exponential()`. A duration such as "5s" is a fixed delay.
-        """
         self.attempts = attempt_count(attempts, "Retry(attempts)")
         self.backoff = Exponential() if backoff is None else as_backoff(backoff, "Retry(backoff)")
         self.non_retryable = exception_types(non_retryable, "Retry(non_retryable)")
@@ -137,21 +159,21 @@ class Retry:
 
 
 class Failure(NamedTuple):
-    """How a call failed.
-
-    non_retryable: the record is given up at once. after_ms: the delay that the handler asked for. kept: log the
-    attempt, so that it also counts after the partition has moved to another member. undecodable: more attempts are
-    useless, unless this is an outage: a deployment may be unable to decode any record. reason: for users.
-    in_batch: another record of the call may be the cause, so this one is not given up before it was tried alone.
-    expires_ms: when the record expires; it does not delay its key beyond that. store_outage: the store for large
-    values was unreachable, so the call is no attempt.
-    """
+    """How a call failed."""
 
     non_retryable: bool = False
+    """The record is given up at once."""
     after_ms: int | None = None
+    """The delay that the handler asked for."""
     kept: bool = False
+    """The attempt is logged, so that it also counts after the partition has moved to another member."""
     undecodable: bool = False
+    """More attempts are useless, unless this is an outage: a deployment may be unable to decode any record."""
     reason: str = ""
+    """The text that users see."""
     in_batch: bool = False
+    """Another record of the call may be the cause, so this one is not given up before it was tried alone."""
     expires_ms: int | None = None
+    """When the record expires. It does not delay its key beyond that."""
     store_outage: bool = False
+    """The store for large values was unreachable, so the call is no attempt."""

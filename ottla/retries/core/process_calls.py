@@ -32,9 +32,9 @@ class ProcessCalls:
 
     def wake(self) -> None:
         """Have all partitions check whether they may begin calls."""
-        for each in self.partitions:
-            if each.changed is not None:
-                each.changed.set()
+        for partition in self.partitions:
+            if partition.changed is not None:
+                partition.changed.set()
 
 
 class PartitionCalls:
@@ -64,7 +64,7 @@ class PartitionCalls:
             process.alone, self._since_ms = self, now_ms
         if process.alone is not self:
             return False
-        return now_ms >= self.hold_ends_ms or not any(each.running for each in process.partitions)
+        return now_ms >= self.hold_ends_ms or not any(partition.running for partition in process.partitions)
 
     def has_slot(self, slots: int) -> bool:
         """Return whether fewer than `slots` records run, and no record of the process has to be tried alone."""

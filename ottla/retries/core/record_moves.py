@@ -68,10 +68,10 @@ class RecordMoves:
 
         Not while one of them runs or goes to the dead letters: see `RetryLogState.is_over`.
         """
-        here = [each for each in queue.items if each.stage is HERE] if queue.in_retry_log else []
-        if not any(each.moves for each in here):
-            for each in here:
-                self._writes.store_for_retry(each)
+        here = [item for item in queue.items if item.stage is HERE] if queue.in_retry_log else []
+        if not any(item.moves for item in here):
+            for item in here:
+                self._writes.store_for_retry(item)
         self.schedule(queue)
 
     def store_all(self) -> None:
@@ -86,9 +86,9 @@ class RecordMoves:
         if not queue.items:
             return
         if queue.follows is AfterDeadLetter.CLOSED:
-            for each in queue.items:
-                if not each.moves:
-                    self._writes.send_to_dead_letters(each, follows=True)
+            for item in queue.items:
+                if not item.moves:
+                    self._writes.send_to_dead_letters(item, follows=True)
             return
         self._scheduler.schedule(queue)
 
@@ -148,35 +148,35 @@ class RecordMoves:
             # a crash.
             self._writes.resolve(item, Resolution.DEAD)
 
-    def redriven(self, key: bytes | None, wanted: Redrive) -> None:
+    def redriven(self, key: bytes | None, redrive: Redrive) -> None:
         """Apply a record of the retry log that redrives or discards dead letters."""
-        for each in wanted.back:
-            if each.dead_letter not in self.redriven_dead_letters:
-                self.redriven_dead_letters.add(each.dead_letter)
-                self._bring_back(each, key)
-        for offset, dead_letter in wanted.dropped:
+        for redriven in redrive.back:
+            if redriven.dead_letter not in self.redriven_dead_letters:
+                self.redriven_dead_letters.add(redriven.dead_letter)
+                self._bring_back(redriven, key)
+        for offset, dead_letter in redrive.dropped:
             item = self._records.get(offset)
             if item is not None and item.dead_letter < dead_letter and not item.moves:
                 self.over(item)
-        self._ask(wanted)
-        for name in [each.offset for each in wanted.back] if key is None else [key]:
+        self._apply_user_requests(redrive)
+        for name in [redriven.offset for redriven in redrive.back] if key is None else [key]:
             queue = self._records.known_queue(name)
             if queue is None:
                 continue
-            if wanted.opened:
+            if redrive.opened:
                 queue.follows, queue.read_to = None, NOT_YET
             elif queue.follows is AfterDeadLetter.CLOSED and key is not None:
-                self._open(queue, key, wanted.read_to)
+                self._open(queue, key, redrive.read_to)
             self.settle(queue)
             self._records.drop_if_unused(queue)
 
-    def _ask(self, wanted: Redrive) -> None:
+    def _apply_user_requests(self, redrive: Redrive) -> None:
         """Retry or give up waiting records. One that is being handled is given up if it fails."""
-        for item in filter(None, map(self._records.get, wanted.retry_now)):
+        for item in filter(None, map(self._records.get, redrive.retry_now)):
             if not item.moves:
                 item.tries = item.tries._replace(due_ms=0)
                 self._scheduler.schedule_now(item.queue)
-        for item in filter(None, map(self._records.get, wanted.given_up)):
+        for item in filter(None, map(self._records.get, redrive.given_up)):
             item.unwanted = True
             if not item.moves:
                 self.give_up(item)

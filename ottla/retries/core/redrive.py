@@ -12,31 +12,31 @@ import msgspec
 
 
 class RedrivenRecord(NamedTuple):
-    """A dead letter that is handled again.
-
-    offset: the record's offset in the source. dead_letter: its number. at: the offset of the record in the
-    dead-letter topic that has the payload: the dead letter itself, or its last edited version.
-    """
+    """A dead letter that is handled again."""
 
     offset: int
+    """The record's offset in the source."""
     dead_letter: int
+    """The dead letter's number."""
     at: int
+    """The offset of the payload in the dead-letter topic: the dead letter itself, or its last edited version."""
 
 
 class Redrive(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The value of the record; its key is that of the dead letters, or of the waiting records.
-
-    dropped: offsets and numbers of discarded dead letters; records that wait for them are handled. read_to: the offset
-    up to which the dead-letter topic was read. opened: the partition's owner has read the dead letters that came since,
-    and new records of the key are handled again. retry_now, given_up: offsets of records that wait for a retry.
-    """
+    """The value of the record; its key is that of the dead letters, or of the waiting records."""
 
     back: Sequence[RedrivenRecord] = ()
+    """The dead letters that are handled again."""
     dropped: Sequence[tuple[int, int]] = ()
+    """The offsets and numbers of discarded dead letters. Records that wait for them are handled."""
     read_to: int = 0
+    """The offset up to which the dead-letter topic was read."""
     opened: bool = False
+    """The partition's owner has read the dead letters that came since, and the key's new records are handled."""
     retry_now: Sequence[int] = ()
+    """The offsets of waiting records to retry at once."""
     given_up: Sequence[int] = ()
+    """The offsets of waiting records to make dead letters."""
 
     def value(self) -> bytes:
         """Encode the value as JSON."""

@@ -59,20 +59,19 @@ class Resolution(StrEnum):
 
 
 class RetryLogRecord(NamedTuple):
-    """The content of a retry log record.
+    """The content of a retry log record. The names of the fields are those of its headers.
 
-    claim: the offset of the claim that it was written under, -1 in a claim. offset: that of the record in the source.
-    dead_letter: the dead letter that was redriven. The fields from `excused` on are only written if they differ from
-    their defaults; they and `attempts`, `due_ms` and `how` are those of `Attempts`.
-
-    after: the source offset of the key's previous record, if its copy was not acknowledged yet. This copy counts only
-    if that one is in the log, too.
+    `attempts`, `due_ms`, `how` and the fields from `excused` to `reason` are those of `Attempts`. The fields in
+    `OPTIONAL` are only written if they differ from their defaults.
     """
 
     kind: RetryRecordType
     claim: int = -1
+    """The offset of the claim that it was written under; -1 in a claim."""
     offset: int = -1
+    """The offset of the record in the source."""
     dead_letter: int = FROM_SOURCE
+    """The dead letter that was redriven."""
     attempts: int = 0
     due_ms: int = 0
     how: str = ""
@@ -83,14 +82,23 @@ class RetryLogRecord(NamedTuple):
     proven: int = 0
     reason: str = ""
     after: int = -1
+    """The source offset of the key's previous record, if its copy was not acknowledged yet. This copy counts only if
+    that one is in the log, too.
+    """
     version: int = 1
 
     @property
     def tries(self) -> Attempts:
         """The attempts at the record."""
         return Attempts(
-            *(self.attempts, self.due_ms, self.how, self.excused),
-            *(self.failed_ms, self.crashes, bool(self.proven), self.reason),
+            calls=self.attempts,
+            due_ms=self.due_ms,
+            how=self.how,
+            excused=self.excused,
+            failed_ms=self.failed_ms,
+            crashes=self.crashes,
+            proven=bool(self.proven),
+            reason=self.reason,
         )
 
     def headers(self) -> list[Header]:
@@ -131,29 +139,29 @@ def original(copy: Record) -> Record:
 
 def read(headers: Sequence[Header]) -> RetryLogRecord | None:
     """Parse the headers; returns None if the record was not written by Ottla. Raises UnknownFormatError."""
-    found = {name.removeprefix(PREFIX): value for name, value in headers if name.startswith(PREFIX)}
+    fields = {name.removeprefix(PREFIX): value for name, value in headers if name.startswith(PREFIX)}
     try:
-        formats.RETRY_LOG_RECORD.check(int(found.get("version") or 1), "a retry log")
-        return _mark({name: (value or b"").decode() for name, value in found.items()})
+        formats.RETRY_LOG_RECORD.check(int(fields.get("version") or 1), "a retry log")
+        return _mark({name: (value or b"").decode() for name, value in fields.items()})
     except (ValueError, KeyError):
         # A user may have written to the log by hand.
         return None
 
 
-def _mark(found: Mapping[str, str]) -> RetryLogRecord:
+def _mark(fields: Mapping[str, str]) -> RetryLogRecord:
     return RetryLogRecord(
-        RetryRecordType(found["kind"]),
-        int(found["claim"]),
-        int(found["offset"]),
-        int(found["dead_letter"]),
-        int(found["attempts"]),
-        int(found["due_ms"]),
-        found["how"],
-        found["source"],
-        int(found.get("excused", 0)),
-        int(found.get("failed_ms", NOT_YET)),
-        int(found.get("crashes", 0)),
-        int(found.get("proven", 0)),
-        found.get("reason", ""),
-        int(found.get("after", -1)),
+        kind=RetryRecordType(fields["kind"]),
+        claim=int(fields["claim"]),
+        offset=int(fields["offset"]),
+        dead_letter=int(fields["dead_letter"]),
+        attempts=int(fields["attempts"]),
+        due_ms=int(fields["due_ms"]),
+        how=fields["how"],
+        source=fields["source"],
+        excused=int(fields.get("excused", 0)),
+        failed_ms=int(fields.get("failed_ms", NOT_YET)),
+        crashes=int(fields.get("crashes", 0)),
+        proven=int(fields.get("proven", 0)),
+        reason=fields.get("reason", ""),
+        after=int(fields.get("after", -1)),
     )

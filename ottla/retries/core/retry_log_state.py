@@ -151,32 +151,32 @@ class RetryLogState:
         if mark.how == Resolution.CLOSED and key is not None:
             self.closed[key] = NOT_YET
 
-    def _redrive(self, key: bytes | None, wanted: redrive.Redrive) -> None:
-        for offset, dead_letter, at in wanted.back:
+    def _redrive(self, key: bytes | None, request: redrive.Redrive) -> None:
+        for offset, dead_letter, at in request.back:
             if dead_letter not in self.redriven_dead_letters:
                 self.redriven_dead_letters.add(dead_letter)
                 mark = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=offset, dead_letter=dead_letter)
                 self._waiting[offset] = RetryingRecord(key, mark, RecordLocation(at, among_dead_letters=True))
                 self.left_source(offset, key, dead_letter)
-        for offset, dead_letter in wanted.dropped:
+        for offset, dead_letter in request.dropped:
             waiting = self._waiting.get(offset)
             if waiting is not None and waiting.dead_letter < dead_letter:
                 del self._waiting[offset]
-        for waiting in filter(None, map(self._waiting.get, wanted.retry_now)):
+        for waiting in filter(None, map(self._waiting.get, request.retry_now)):
             waiting.tries = waiting.tries._replace(due_ms=0)
-        for waiting in filter(None, map(self._waiting.get, wanted.given_up)):
+        for waiting in filter(None, map(self._waiting.get, request.given_up)):
             waiting.unwanted = True
         if key in self.closed:
-            if wanted.opened:
+            if request.opened:
                 del self.closed[key]
             elif self.closed[key] == NOT_YET:
-                self.closed[key] = wanted.read_to
+                self.closed[key] = request.read_to
 
     @property
     def has_suspects(self) -> bool:
         """Whether the last owner ended while it handled records that are known here."""
-        tries = (*self.tried.values(), *(each.tries for each in self._waiting.values()))
-        return any(each.how in (RUNNING, ALONE) for each in tries)
+        tries = (*self.tried.values(), *(waiting.tries for waiting in self._waiting.values()))
+        return any(attempts.how in (RUNNING, ALONE) for attempts in tries)
 
     def waiting(self) -> Iterator[RetryingRecord]:
         """Return the waiting records in the order of the source, which is the order within each key."""

@@ -8,15 +8,13 @@ _PATTERN = re.compile(r";retries=(\d+),due_ms=(\d+),outage=([01])$")
 
 
 class RetrySummary(NamedTuple):
-    """A summary of the records in a partition's or a group's retry log.
-
-    due_ms: when the next record is due, since the epoch; 0 if it is being handled or no time is set. is_outage: the
-    handler fails for many keys.
-    """
+    """A summary of the records in a partition's or a group's retry log."""
 
     waiting: int = 0
     due_ms: int = 0
+    """When the next record is due, since the epoch; 0 if it is being handled or no time is set."""
     is_outage: bool = False
+    """Whether the handler fails for many keys."""
 
     def text(self) -> str:
         """Return the end of a commit's metadata; empty if nothing waits."""
@@ -25,12 +23,12 @@ class RetrySummary(NamedTuple):
 
 def total(parts: Iterable[RetrySummary]) -> RetrySummary:
     """Return the summary of several partitions."""
-    found = [each for each in parts if each.waiting]
-    due_ms = min((each.due_ms for each in found if each.due_ms), default=0)
-    return RetrySummary(sum(each.waiting for each in found), due_ms, any(each.is_outage for each in found))
+    pending = [part for part in parts if part.waiting]
+    due_ms = min((part.due_ms for part in pending if part.due_ms), default=0)
+    return RetrySummary(sum(part.waiting for part in pending), due_ms, any(part.is_outage for part in pending))
 
 
 def read(metadata: str) -> RetrySummary:
     """Return the summary in a commit's metadata. Metadata without one says that nothing waits."""
-    found = _PATTERN.search(metadata)
-    return RetrySummary(int(found[1]), int(found[2]), found[3] == "1") if found else RetrySummary()
+    match = _PATTERN.search(metadata)
+    return RetrySummary(int(match[1]), int(match[2]), match[3] == "1") if match else RetrySummary()

@@ -31,8 +31,21 @@ class RetryTopics:
     """Sends a failed record through `orders-retry-0`, `orders-retry-1` and so on to `orders-dlt`, with a delay at each
     step.
 
-    Later records of its key overtake it, so the order by key is lost. `ottla.Retry` keeps it. Several groups may
-    share the topics: each handles only its own retries.
+    Later records of its key overtake it, so the order by key is lost. `ottla.Retry` keeps it. Several groups may share
+    the topics: each handles only its own retries.
+
+    Args:
+        attempts: The total number of calls of the handler.
+        backoff: The delays, as for `Retry`; by default one second.
+        suffix_with_delay: Topic names end with their delay in milliseconds, as in `orders-retry-1000`, instead of a
+            number.
+        non_retryable: Exceptions after which a record goes to `-dlt` at once.
+        retry_topic_suffix: As in Spring: "-mail-retry" gives `orders-mail-retry-0`.
+        dlt_topic_suffix: The suffix of the dead-letter topic.
+
+    Raises:
+        RetryError: An option is invalid.
+        DurationError: A duration is invalid.
     """
 
     def __init__(
@@ -45,11 +58,6 @@ class RetryTopics:
         retry_topic_suffix: str = "-retry",
         dlt_topic_suffix: str = "-dlt",
     ) -> None:
-        """attempts: the total number. suffix_with_delay: topic names end with their delay in milliseconds, as in
-        `orders-retry-1000`, instead of a number. non_retryable: exceptions after which a record goes to `-dlt` at
-        once. backoff: as for Retry. retry_topic_suffix, dlt_topic_suffix: as in Spring; "-mail-retry" gives
-        `orders-mail-retry-0`. Raises RetryError and DurationError.
-        """
         self.attempts = attempt_count(attempts, "RetryTopics(attempts)")
         self.backoff = as_backoff("1s" if backoff is None else backoff, "RetryTopics(backoff)")
         self.suffix_with_delay = suffix_with_delay
@@ -71,11 +79,13 @@ class RetryTopics:
 
 
 class RetryTopicStep(NamedTuple):
-    """A record's present step. topic: the main topic. number: the attempt, from 0."""
+    """A record's place in the chain of retry topics."""
 
     retry: RetryTopics
     topic: str
+    """The main topic."""
     number: int
+    """The attempt, from 0."""
 
     def is_last(self, reason: FailureReason) -> bool:
         """Return whether the record gets no further attempt after a failure."""
@@ -123,9 +133,9 @@ class RetryTopicStep(NamedTuple):
         if self.is_last(reason):
             # A dead letter never expires.
             names.add(EXPIRES_AT)
-        kept = [each for each in headers if each[0] not in names]
-        known = {name for name, _ in kept}
-        return [*kept, *(each for each in first if each[0] not in known), *last]
+        retained = [header for header in headers if header[0] not in names]
+        known = {name for name, _ in retained}
+        return [*retained, *(header for header in first if header[0] not in known), *last]
 
 
 def due_ms(headers: Sequence[Header]) -> int:
