@@ -80,7 +80,7 @@ class _Levels:
         self._parsed = parsed
         self._types: dict[str, dict[str, Any]] = {}
         self._is_recursive = False
-        self._made: set[str] = set()
+        self._defined: set[str] = set()
         self._collect(parsed, ())
 
     def bounded(self) -> Any:
@@ -89,8 +89,8 @@ class _Levels:
 
     def _collect(self, schema: Any, within: tuple[str, ...]) -> None:
         if isinstance(schema, list):
-            for each in schema:
-                self._collect(each, within)
+            for branch in schema:
+                self._collect(branch, within)
         elif isinstance(schema, str):
             self._is_recursive |= schema in within
         elif schema["type"] in NAMED:
@@ -104,7 +104,7 @@ class _Levels:
 
     def _at(self, schema: Any, level: int) -> Any:
         if isinstance(schema, list):
-            return [self._at(each, level) for each in schema]
+            return [self._at(branch, level) for branch in schema]
         if isinstance(schema, str):
             if schema not in self._types:
                 return schema
@@ -113,12 +113,12 @@ class _Levels:
             inner = {part: self._at(schema[part], level) for part in ("items", "values") if part in schema}
             return {**schema, **inner}
         name = f"{schema['name']}_{level}"
-        if name in self._made:
+        if name in self._defined:
             return name
-        self._made.add(name)
+        self._defined.add(name)
         if "fields" not in schema:
             return {**schema, "name": name}
         if level == DEPTH_MAX:
             return {"type": "enum", "name": name, "symbols": []}
-        fields = [{**each, "type": self._at(each["type"], level + 1)} for each in schema["fields"]]
+        fields = [{**field, "type": self._at(field["type"], level + 1)} for field in schema["fields"]]
         return {"type": schema["type"], "name": name, "fields": fields}

@@ -32,11 +32,11 @@ class FramingEncoder(Encoder):
         if value is None:
             return None
         payload = self._payload(value)
-        found = self._ids.get(topic)
-        if found is None:
+        schema_id = self._ids.get(topic)
+        if schema_id is None:
             schema = await self._schema()
-            found = self._ids[topic] = await self._subjects.id_of(f"{topic}-value", schema)
-        return framed(found, payload)
+            schema_id = self._ids[topic] = await self._subjects.id_of(f"{topic}-value", schema)
+        return framed(schema_id, payload)
 
     @abstractmethod
     async def _schema(self) -> SchemaText: ...
@@ -93,11 +93,11 @@ class ProtobufEncoder(FramingEncoder):
         """Register the imported files, and return the schema with references to them. known: those registered so far,
         by name.
         """
-        for each in file.dependencies:
-            if each.name not in known and not each.name.startswith(KNOWN_FILES):
-                schema = await self._with_references(each, known)
-                known[each.name] = await self._subjects.reference(each.name, schema)
-        needed = tuple(known[each.name] for each in file.dependencies if each.name in known)
+        for imported in file.dependencies:
+            if imported.name not in known and not imported.name.startswith(KNOWN_FILES):
+                schema = await self._with_references(imported, known)
+                known[imported.name] = await self._subjects.reference(imported.name, schema)
+        needed = tuple(known[imported.name] for imported in file.dependencies if imported.name in known)
         text = base64.standard_b64encode(file.serialized_pb).decode()
         return SchemaText(text, "PROTOBUF", needed or None)
 
@@ -120,4 +120,4 @@ def _path(message: Descriptor) -> list[int]:
     around = message.containing_type
     if around is None:
         return [list(message.file.message_types_by_name).index(message.name)]
-    return [*_path(around), [each.name for each in around.nested_types].index(message.name)]
+    return [*_path(around), [nested.name for nested in around.nested_types].index(message.name)]

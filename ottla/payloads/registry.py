@@ -19,7 +19,7 @@ from ottla.payloads.rest import RefusedError, Rest
 from ottla.payloads.schemas import JsonSchema, ProtobufSchema, Schema, Schemas
 from ottla.payloads.subjects import SchemaText, Subjects
 
-KNOWN_MAX = 1000
+MAX_CACHED_SCHEMAS = 1000
 REFERENCES_MAX = 200
 """The maximum number of references of one schema, including indirect ones."""
 STANDARD_FILE = re.compile(r"google/(protobuf|type)/[a-z_]+\.proto")
@@ -35,6 +35,17 @@ class SchemaRegistry(Schemas):
     ```
 
     A schema is fetched once, when the first record needs it. Nothing has to be closed.
+
+    Args:
+        url: The registry's address. It may contain the credentials.
+        username: The user for basic authentication.
+        password: The user's password.
+        register: False allows only schemas that are registered already.
+        tls: The context for HTTPS, for example with a private CA.
+        timeout_s: The limit for a response, including retries.
+
+    Raises:
+        SchemaRegistryError: The URL is invalid.
     """
 
     def __init__(
@@ -47,40 +58,53 @@ class SchemaRegistry(Schemas):
         tls: ssl.SSLContext | None = None,
         timeout_s: float = 10.0,
     ) -> None:
-        """register: set it to False if programs may only use schemas that are registered already.
-
-        timeout_s: the limit for a response, including retries.
-        """
         auth = None if username is None else (username, password or "")
         self._rest = Rest(url, auth, tls, timeout_s)
         self._subjects = Subjects(self._rest, register=register)
-        self._known: dict[int, Schema] = {}
-        self._asked: dict[int, asyncio.Task[Schema]] = {}
+        self._cache: dict[int, Schema] = {}
+        self._fetching: dict[int, asyncio.Task[Schema]] = {}
 
     def avro(self, schema: str | dict[str, Any]) -> Encoder:
-        """Return an encoder for structs, dataclasses, models and dicts with an Avro schema. Raises PayloadError if it
-        is invalid.
+        """Return an encoder for structs, dataclasses, models and dicts with an Avro schema.
+
+        Args:
+            schema: The schema, as JSON text or parsed.
+
+        Raises:
+            PayloadError: The schema is invalid.
         """
         return AvroEncoder(self._subjects, schema)
 
     def json(self, annotation: Any) -> Encoder:
-        """Return an encoder for JSON with the JSON Schema of a struct, dataclass or model. Raises AnnotationError."""
+        """Return an encoder for JSON with the JSON Schema of a type.
+
+        Args:
+            annotation: A struct, dataclass or model.
+
+        Raises:
+            AnnotationError: The type has no JSON Schema.
+        """
         return JsonEncoder(self._subjects, annotation)
 
     def protobuf(self, message: type[Message]) -> Encoder:
-        """Return an encoder for messages of a generated class; it registers the .proto file and its imports."""
+        """Return an encoder for protobuf messages. It registers the .proto file and its imports.
+
+        Args:
+            message: A class that protoc has generated.
+        """
         return ProtobufEncoder(self._subjects, message)
 
     async def schema(self, schema_id: int) -> Schema:
         """Return a schema, from the cache or the registry. Concurrent calls for the same id share one request."""
-        found = self._known.get(schema_id)
-        if found is not None:
-            return found
-        task = self._asked.get(schema_id)
+        schema = self._cache.get(schema_id)
+        if schema is not None:
+            return schema
+        task = self._fetching.get(schema_id)
         if task is None:
-            task = asyncio.get_running_loop().create_task(self._learn(schema_id))
-            self._asked[schema_id] = task
-            task.add_done_callback(lambda done: self._answered(schema_id, done))
+            # No task group: all callers await this task, and it must survive the cancellation of the first.
+            task = asyncio.get_running_loop().create_task(self._fetch(schema_id))
+            self._fetching[schema_id] = task
+            task.add_done_callback(lambda done: self._on_fetched(schema_id, done))
         return await asyncio.shield(task)
 
     async def protobuf_files(self, schema_id: int) -> list[FileDescriptorProto]:
@@ -100,20 +124,20 @@ class SchemaRegistry(Schemas):
             file = FileDescriptorProto.FromString(base64.b64decode(text.schema, validate=True))
         except (ValueError, DecodeError):
             raise SchemaRegistryError(f"{self._rest.url}{path} does not support format=serialized") from None
-        for each in text.references or ():
-            await self._add_file(each.name, _version_path(each.subject, each.version), files, seen)
+        for reference in text.references or ():
+            await self._add_file(reference.name, _version_path(reference.subject, reference.version), files, seen)
         for imported in file.dependency:
             _add_standard_file(imported, files)
         file.name = name
         files.setdefault(name, file)
 
-    def _answered(self, schema_id: int, task: asyncio.Task[Schema]) -> None:
-        del self._asked[schema_id]
+    def _on_fetched(self, schema_id: int, task: asyncio.Task[Schema]) -> None:
+        del self._fetching[schema_id]
         if not task.cancelled():
             # Retrieve the error: the callers may be gone, and asyncio would log it as never retrieved.
             task.exception()
 
-    async def _learn(self, schema_id: int) -> Schema:
+    async def _fetch(self, schema_id: int) -> Schema:
         try:
             text = await self._rest.get(f"/schemas/ids/{schema_id}", SchemaText)
         except RefusedError as error:
@@ -123,10 +147,10 @@ class SchemaRegistry(Schemas):
                 f"{self._rest.url} has no schema {schema_id}: the record was written with another registry, or its "
                 "value only looks as if it had a schema"
             ) from None
-        if len(self._known) >= KNOWN_MAX:
-            self._known.pop(next(iter(self._known)))
-        found = self._known[schema_id] = await self._read(schema_id, text)
-        return found
+        if len(self._cache) >= MAX_CACHED_SCHEMAS:
+            self._cache.pop(next(iter(self._cache)))
+        schema = self._cache[schema_id] = await self._read(schema_id, text)
+        return schema
 
     async def _read(self, schema_id: int, text: SchemaText) -> Schema:
         if text.schema_type == "JSON":
@@ -152,14 +176,14 @@ class SchemaRegistry(Schemas):
 
     async def _follow(self, text: SchemaText, others: dict[str, str]) -> None:
         """Add the texts of all references, by their names."""
-        for each in text.references or ():
-            if each.name in others:
+        for reference in text.references or ():
+            if reference.name in others:
                 continue
             if len(others) >= REFERENCES_MAX:
                 raise SchemaRegistryError(f"a schema refers to more than {REFERENCES_MAX} others")
-            found = await self._rest.get(_version_path(each.subject, each.version), SchemaText)
-            others[each.name] = found.schema
-            await self._follow(found, others)
+            referenced = await self._rest.get(_version_path(reference.subject, reference.version), SchemaText)
+            others[reference.name] = referenced.schema
+            await self._follow(referenced, others)
 
 
 def _version_path(subject: str, version: int) -> str:

@@ -21,7 +21,7 @@ TRIES = 3
 PAUSE_S = 0.2
 """The delay before the second attempt; it doubles with each further one."""
 ANSWER_BYTES_MAX = 16 << 20
-PASSING = (408, 429, 500, 502, 503, 504)
+RETRIABLE_STATUSES = (408, 429, 500, 502, 503, 504)
 """Status codes after which a retry may succeed."""
 HEADERS = {
     "Accept": "application/vnd.schemaregistry.v1+json, application/json",
@@ -52,15 +52,15 @@ class Rest:
         self._tls = tls or httpx2.create_ssl_context()
         self._timeout_s = timeout_s
 
-    async def get(self, path: str, answer: type[T]) -> T:
+    async def get(self, path: str, response_type: type[T]) -> T:
         """Send a GET request. Raises SchemaRegistryError."""
-        return await self._ask("GET", path, None, answer)
+        return await self._request("GET", path, None, response_type)
 
-    async def post(self, path: str, body: msgspec.Struct, answer: type[T]) -> T:
+    async def post(self, path: str, body: msgspec.Struct, response_type: type[T]) -> T:
         """Send a POST request. Raises SchemaRegistryError."""
-        return await self._ask("POST", path, msgspec.json.encode(body), answer)
+        return await self._request("POST", path, msgspec.json.encode(body), response_type)
 
-    async def _ask(self, method: str, path: str, body: bytes | None, answer: type[T]) -> T:
+    async def _request(self, method: str, path: str, body: bytes | None, response_type: type[T]) -> T:
         last = "no answer"
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -68,9 +68,9 @@ class Rest:
                     if number:
                         await asyncio.sleep(PAUSE_S * 2 ** (number - 1))
                     try:
-                        return self._read(path, await self._attempt_request(method, path, body), answer)
+                        return self._read(path, await self._attempt_request(method, path, body), response_type)
                     except RefusedError as error:
-                        if error.status not in PASSING:
+                        if error.status not in RETRIABLE_STATUSES:
                             raise
                         last = str(error)
                     except httpx2.HTTPError as error:
@@ -82,20 +82,20 @@ class Rest:
     async def _attempt_request(self, method: str, path: str, body: bytes | None) -> bytes:
         async with (
             httpx2.AsyncClient(verify=self._tls, auth=self._auth, timeout=self._timeout_s / TRIES) as client,
-            client.stream(method, self.url + path, content=body, headers=HEADERS) as answer,
+            client.stream(method, self.url + path, content=body, headers=HEADERS) as response,
         ):
             text = bytearray()
-            async for part in answer.aiter_raw():
+            async for part in response.aiter_raw():
                 text += part
                 if len(text) > ANSWER_BYTES_MAX:
                     raise SchemaRegistryError(f"{self.url}{path} returned more than 16 MB")
-        if not answer.is_success:
-            raise RefusedError(self._reason(path, answer.status_code, text), answer.status_code)
+        if not response.is_success:
+            raise RefusedError(self._reason(path, response.status_code, text), response.status_code)
         return bytes(text)
 
-    def _read(self, path: str, text: bytes, answer: type[T]) -> T:
+    def _read(self, path: str, text: bytes, response_type: type[T]) -> T:
         try:
-            return msgspec.json.decode(text, type=answer)
+            return msgspec.json.decode(text, type=response_type)
         except (ValueError, RecursionError) as error:
             raise SchemaRegistryError(
                 f"the response of {self.url}{path} is not that of a schema registry ({error}): is the address right?"
@@ -106,7 +106,7 @@ class Rest:
             why = "check username and password"
         else:
             try:
-                why = msgspec.json.decode(text, type=_Told).message
+                why = msgspec.json.decode(text, type=_ErrorResponse).message
             except (ValueError, RecursionError):
                 why = text[:200].decode(errors="replace")
         return f"the schema registry refused {self.url}{path} with {status}: {why}"
@@ -130,7 +130,7 @@ def _split_credentials(url: str) -> tuple[str, tuple[str, str] | None]:
     return f"{parts.scheme}://{address}{parts.path.rstrip('/')}", auth
 
 
-class _Told(msgspec.Struct):
+class _ErrorResponse(msgspec.Struct):
     """An error message of the registry."""
 
     message: str

@@ -50,9 +50,9 @@ class ProtobufSchema(Schema):
             self._add(file.message_type, [])
 
     def _add(self, messages: Iterable[DescriptorProto], path: list[int]) -> None:
-        for place, each in enumerate(messages):
-            self._names[message_indexes([*path, place])] = each.name
-            self._add(each.nested_type, [*path, place])
+        for place, message in enumerate(messages):
+            self._names[message_indexes([*path, place])] = message.name
+            self._add(message.nested_type, [*path, place])
 
     def read(self, payload: bytes, target: Target) -> Any:
         """Convert a message to the target type."""
@@ -91,7 +91,7 @@ def message_indexes(path: list[int]) -> bytes:
     """Encode the path of a message in its .proto file: its index, then those of nested messages."""
     if path == [0]:
         return b"\x00"
-    return b"".join(_varint(each) for each in (len(path), *path))
+    return b"".join(_varint(number) for number in (len(path), *path))
 
 
 def read_message_indexes(payload: bytes) -> tuple[list[int], int]:
@@ -109,12 +109,12 @@ def read_message_indexes(payload: bytes) -> tuple[list[int], int]:
 def _varint(number: int) -> bytes:
     """Encode a non-negative number as a zigzag varint."""
     number <<= 1
-    found = bytearray()
+    encoded = bytearray()
     while number > 0x7F:
-        found.append(number & 0x7F | 0x80)
+        encoded.append(number & 0x7F | 0x80)
         number >>= 7
-    found.append(number)
-    return bytes(found)
+    encoded.append(number)
+    return bytes(encoded)
 
 
 def _read_varint(payload: bytes, at: int) -> tuple[int, int]:

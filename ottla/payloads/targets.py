@@ -57,11 +57,11 @@ class Structured(Target):
         self._annotation = annotation
         try:
             self._json = msgspec.json.Decoder(annotation)
-            stranger = _unsupported_class(annotation)
+            unsupported = _unsupported_class(annotation)
         except (TypeError, NameError) as error:
-            raise _unserved(self.name, str(error)) from None
-        if stranger is not None:
-            raise _unserved(self.name, f"{readable(stranger)} is not a struct, dataclass or model")
+            raise _unsupported_error(self.name, str(error)) from None
+        if unsupported is not None:
+            raise _unsupported_error(self.name, f"{readable(unsupported)} is not a struct, dataclass or model")
 
     def from_value(self, value: bytes) -> Any:
         """Convert JSON."""
@@ -96,7 +96,7 @@ class Modelled(Target):
         try:
             self._adapter = TypeAdapter(annotation)
         except (PydanticUserError, NameError) as error:
-            raise _unserved(self.name, str(error)) from None
+            raise _unsupported_error(self.name, str(error)) from None
 
     def from_value(self, value: bytes) -> Any:
         """Convert and validate JSON."""
@@ -136,8 +136,8 @@ class Protobuf(Target):
 
 def target(annotation: Any) -> Target:
     """Return the target of an annotation. Raises AnnotationError naming it."""
-    some = [each for each in union(annotation) if each is not types.NoneType]
-    only = some[0] if len(some) == 1 else None
+    members = [member for member in union(annotation) if member is not types.NoneType]
+    only = members[0] if len(members) == 1 else None
     if only is bytes:
         return Bytes()
     if only is str:
@@ -168,7 +168,7 @@ def _has_model(annotation: Any) -> bool:
     attributes.
     """
     return hasattr(annotation, "__pydantic_validator__") or any(
-        _has_model(each) for each in typing.get_args(annotation)
+        _has_model(argument) for argument in typing.get_args(annotation)
     )
 
 
@@ -177,18 +177,18 @@ def _unsupported_class(annotation: Any) -> Any:
     seen: set[int] = set()
     waiting: list[Any] = [msgspec.inspect.type_info(annotation)]
     while waiting:
-        each = waiting.pop()
-        if isinstance(each, msgspec.inspect.CustomType):
-            return each.cls
-        if isinstance(each, tuple):
-            waiting += each
-        elif isinstance(each, msgspec.inspect.Type | msgspec.inspect.Field) and id(each) not in seen:
-            seen.add(id(each))
-            waiting += (getattr(each, name) for name in each.__struct_fields__)
+        node = waiting.pop()
+        if isinstance(node, msgspec.inspect.CustomType):
+            return node.cls
+        if isinstance(node, tuple):
+            waiting += node
+        elif isinstance(node, msgspec.inspect.Type | msgspec.inspect.Field) and id(node) not in seen:
+            seen.add(id(node))
+            waiting += (getattr(node, name) for name in node.__struct_fields__)
     return None
 
 
-def _unserved(name: str, why: str) -> AnnotationError:
+def _unsupported_error(name: str, why: str) -> AnnotationError:
     return AnnotationError(
         f"{name} cannot be read from a record: {why}. Use bytes, str, a msgspec.Struct, a dataclass, a TypedDict, a "
         "pydantic model or a generated protobuf class"
