@@ -22,7 +22,7 @@ if can_run_nodes():
     from ottla.embedded.process_nodes import ProcessNodes
     from ottla.local.security_files import SecurityFiles
 
-MINE = ("node.id", "controller.quorum.voters", "listeners", "log.dir")
+RESERVED_SETTINGS = ("node.id", "controller.quorum.voters", "listeners", "log.dir")
 
 
 class Embedded:
@@ -32,6 +32,14 @@ class Embedded:
     with ottla.Embedded() as cluster:
         producer = confluent_kafka.Producer({"bootstrap.servers": cluster.kafka})
     ```
+
+    Args:
+        folder: A directory that keeps the records between runs. Without it they are in memory, and lost at the end.
+        nodes: The number of nodes.
+        settings: Settings for every node, with Kafka's names.
+        processes: Run each node in its own process, which is killed with SIGKILL and takes a second to start.
+        secure: Clients need TLS, a login and rights, as with `ottla local up --secure`; see `Cluster.user`.
+        name: The prefix of names from `topic()` and `group()`.
     """
 
     def __init__(
@@ -44,12 +52,6 @@ class Embedded:
         secure: bool = False,
         name: str = "embedded",
     ) -> None:
-        """folder: a directory that keeps the records between runs; without it they are in memory and lost at the end.
-
-        settings: for every node, with Kafka's names. processes: run each node in its own process, which is killed with
-        SIGKILL and takes a second to start. name: the prefix of names from `topic()` and `group()`.
-        secure: clients need TLS, a login and rights, as with `ottla local up --secure`; see `Cluster.user`.
-        """
         self._secure = secure
         self._temporary: TemporaryDirectory[str] | None = None
         self._processes = processes
@@ -68,7 +70,13 @@ class Embedded:
         return self._nodes.journal
 
     def start(self) -> Cluster:
-        """Start the nodes, and wait until they serve. Raises EmbeddedError, ConfigurationError, DataDirectoryError."""
+        """Start the nodes, and wait until they serve.
+
+        Raises:
+            EmbeddedError: An argument is invalid, or a node cannot start.
+            ConfigurationError: A setting is invalid.
+            DataDirectoryError: The directory cannot be used.
+        """
         thread = self._new_thread()
         try:
             return thread.run(self._begin(thread))
@@ -131,8 +139,8 @@ class Embedded:
             # The clients of a secure cluster get their login from OTTLA_CLIENT_CONFIG, as in production.
             embedded_addresses.update(_addresses(nodes))
         await nodes.start(*nodes.ids)
-        grpc = ",".join(each.grpc for each in nodes.addresses)
-        kafka = ",".join(each.kafka for each in nodes.addresses)
+        grpc = ",".join(node.grpc for node in nodes.addresses)
+        kafka = ",".join(node.kafka for node in nodes.addresses)
         users = None
         if security is not None:
             users = ClusterUsers(thread, nodes, security.admin_login(grpc, kafka), security.clients)
@@ -155,7 +163,7 @@ class Embedded:
 
 
 def _addresses(nodes: "EmbeddedNodes | ProcessNodes") -> list[str]:
-    return [address for each in nodes.addresses for address in (each.grpc, each.kafka)]
+    return [address for node in nodes.addresses for address in (node.grpc, node.kafka)]
 
 
 def _check_arguments(nodes: object, settings: object, folder: Path | None) -> None:
@@ -164,7 +172,7 @@ def _check_arguments(nodes: object, settings: object, folder: Path | None) -> No
         raise EmbeddedError(f"nodes={nodes!r} is invalid; a cluster needs at least one node")
     if not isinstance(settings, Mapping):
         raise EmbeddedError(f"settings={settings!r} is not a dict; write it as {{'min.insync.replicas': '2'}}")
-    for key in MINE:
+    for key in RESERVED_SETTINGS:
         if key in settings:
             raise EmbeddedError(f"{key} cannot be set for embedded nodes; omit it")
     stored = _nodes_in(folder) if folder is not None else 0
@@ -186,4 +194,4 @@ def _data_directory(folder: object) -> Path | None:
 def _nodes_in(folder: Path) -> int:
     if not folder.is_dir():
         return 0
-    return sum(each.is_dir() and re.fullmatch(r"node\d+", each.name) is not None for each in folder.iterdir())
+    return sum(path.is_dir() and re.fullmatch(r"node\d+", path.name) is not None for path in folder.iterdir())

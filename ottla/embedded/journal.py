@@ -14,10 +14,12 @@ LINES_MAX = 10_000
 
 
 class LogLine(NamedTuple):
-    """A log line. at_s: from `real_time.perf_counter`. node_id: 0 for injected faults."""
+    """A line of a node's log."""
 
     at_s: float
+    """The time, from `real_time.perf_counter`."""
     node_id: int
+    """It is 0 for an injected fault."""
     level: str
     text: str
 
@@ -37,7 +39,7 @@ class Journal:
     @property
     def written(self) -> int:
         """The total number of lines so far, as a position for `since`."""
-        self._take_in()
+        self._read_new_lines()
         return self._written
 
     def of(self, node_id: int) -> FilteringBoundLogger:
@@ -47,17 +49,17 @@ class Journal:
             self._write(node_id, level, event)
             raise structlog.DropEvent
 
-        found: FilteringBoundLogger = structlog.wrap_logger(
+        logger: FilteringBoundLogger = structlog.wrap_logger(
             None,
             processors=[structlog.processors.format_exc_info, write],
             wrapper_class=structlog.make_filtering_bound_logger("info"),
             cache_logger_on_first_use=True,
         )
-        return found
+        return logger
 
     def since(self, written: int) -> list[LogLine]:
         """Return the lines after a position, oldest first."""
-        self._take_in()
+        self._read_new_lines()
         lines = list(self._lines)
         return list(islice(lines, max(0, len(lines) - (self._written - written)), None))
 
@@ -72,13 +74,13 @@ class Journal:
         self._written += 1
         self._lines.append(line)
 
-    def _take_in(self) -> None:
+    def _read_new_lines(self) -> None:
         """Do nothing, because nodes in this process write directly."""
 
 
 def format_event(event: Mapping[str, Any]) -> str:
     """Format a log event: its message, its fields, and a traceback below."""
-    facts = dict(event)
-    traceback = facts.pop("exception", "")
-    said = [str(facts.pop("event", "")), *(f"{key}={value!s}" for key, value in facts.items())]
-    return " ".join(said) + (f"\n{traceback}" if traceback else "")
+    fields = dict(event)
+    traceback = fields.pop("exception", "")
+    parts = [str(fields.pop("event", "")), *(f"{key}={value!s}" for key, value in fields.items())]
+    return " ".join(parts) + (f"\n{traceback}" if traceback else "")

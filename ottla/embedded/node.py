@@ -48,6 +48,7 @@ class EmbeddedNode:
         context.run(NODE.set, self.node_id)
         context.run(JOURNAL.set, self._journal.of(self.node_id))
         node = self._node = Node(self._config, self.machine)
+        # No task group: a node that is killed or fails must not end the others. `kill` awaits the task.
         self._task = asyncio.get_running_loop().create_task(node.run_node(), context=context)
 
     async def serving(self) -> None:
@@ -55,6 +56,7 @@ class EmbeddedNode:
         assert self._node is not None
         assert self._task is not None
         living = self._task
+        # This task only waits for the event, and is cancelled below.
         serving = asyncio.get_running_loop().create_task(self._node.serving.wait())
         try:
             await asyncio.wait((living, serving), return_when=asyncio.FIRST_COMPLETED)

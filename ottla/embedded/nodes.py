@@ -91,7 +91,7 @@ class EmbeddedNodes(Nodes):
     @property
     def addresses(self) -> list[Address]:
         """Return the addresses of all nodes by id."""
-        return [each.address for each in self._nodes.values()]
+        return [node.address for node in self._nodes.values()]
 
     @property
     def reachable(self) -> frozenset[int]:
@@ -101,7 +101,7 @@ class EmbeddedNodes(Nodes):
     @property
     def _reachable_nodes(self) -> frozenset[int]:
         """Return the nodes that other nodes can reach, even if their disks are full."""
-        running = {node for node, each in self._nodes.items() if each.node is not None}
+        running = {node for node, embedded in self._nodes.items() if embedded.node is not None}
         return self._links.reachable_nodes(running) - self._paused
 
     @property
@@ -155,7 +155,7 @@ class EmbeddedNodes(Nodes):
         starting = [self._nodes[node] for node in nodes if node in self.without_faults]
         try:
             async with asyncio.timeout(START_TIMEOUT_S):
-                await asyncio.gather(*(each.serving() for each in starting))
+                await asyncio.gather(*(node.serving() for node in starting))
         except TimeoutError:
             raise EmbeddedError(
                 f"node {', '.join(map(str, nodes))} does not serve after {START_TIMEOUT_S:g} s; its last log lines: "

@@ -28,7 +28,7 @@ from ottla.local.processes import ProcessState
 from ottla.v1.admin_pb2 import GetMetadataRequest, GetMetadataResponse
 from ottla.v1.admin_pb2_grpc import AdminServiceStub
 
-ASK_TIMEOUT_S = 10.0
+METADATA_TIMEOUT_S = 10.0
 """A busy machine may be slow, and without the response of the node with the newest metadata, older metadata would
 count.
 """
@@ -42,17 +42,17 @@ class ProcessJournal(Journal):
         self._files = files
         self._read_to = dict.fromkeys(files, 0)
 
-    def _take_in(self) -> None:
+    def _read_new_lines(self) -> None:
         """Read new lines, and sort those of all nodes by time."""
         # The files contain wall-clock times.
         began_s = real_time.time_ns() / 1e9 - real_time.perf_counter()
-        found = []
+        lines = []
         for node_id, file in self._files.items():
             for event in self._new_events(node_id, file):
                 at_s = datetime.fromisoformat(event.pop("timestamp")).timestamp() - began_s
                 level = str(event.pop("level", ""))
-                found.append(LogLine(at_s, node_id, level, format_event(event)))
-        for line in sorted(found):
+                lines.append(LogLine(at_s, node_id, level, format_event(event)))
+        for line in sorted(lines):
             self._add_line(line)
 
     def _new_events(self, node_id: int, file: Path) -> list[dict[str, Any]]:
@@ -64,7 +64,7 @@ class ProcessJournal(Journal):
             lines, newline, _ = opened.read().rpartition(b"\n")
         self._read_to[node_id] += len(lines) + len(newline)
         # Lines that are not JSON come from Python or a library, before logging is configured.
-        return [msgspec.json.decode(each) for each in lines.splitlines() if each.startswith(b"{")]
+        return [msgspec.json.decode(line) for line in lines.splitlines() if line.startswith(b"{")]
 
 
 class ProcessNodes(OutsideNodes):
@@ -84,19 +84,19 @@ class ProcessNodes(OutsideNodes):
             port = free_base_port(count, random.Random())
             self._cluster = LocalCluster.init(home, nodes=count, base_port=port, settings=node_settings, secure=secure)
         nodes = self._cluster.nodes
-        super().__init__(KafkaClient(",".join(each.kafka for each in nodes)), [each.node_id for each in nodes])
+        super().__init__(KafkaClient(",".join(node.kafka for node in nodes)), [node.node_id for node in nodes])
         self._paused: set[int] = set()
-        self.journal = ProcessJournal({each.node_id: each.log for each in nodes})
+        self.journal = ProcessJournal({node.node_id: node.log for node in nodes})
 
     @property
     def addresses(self) -> list[Address]:
         """Return the addresses of all nodes by id."""
-        return [Address(each.grpc, each.kafka) for each in self._cluster.nodes]
+        return [Address(node.grpc, node.kafka) for node in self._cluster.nodes]
 
     @property
     def reachable(self) -> frozenset[int]:
         """Return the running nodes."""
-        running = {each.node_id for each in self._cluster.nodes if processes.state(each) is ProcessState.RUNNING}
+        running = {node.node_id for node in self._cluster.nodes if processes.state(node) is ProcessState.RUNNING}
         # A process may take a moment to stop after SIGSTOP.
         return frozenset(running - self._paused)
 
@@ -107,9 +107,11 @@ class ProcessNodes(OutsideNodes):
     async def state(self) -> ClusterState:
         """Return the cluster's state, from the nodes that can respond."""
         reachable = self.reachable
-        nodes = [each for each in self._cluster.nodes if each.node_id in reachable]
-        answers = await asyncio.gather(*(_metadata_of(self._cluster.admin_channel(each)) for each in nodes))
-        known = {node.node_id: found for node, found in zip(nodes, answers, strict=True) if found is not None}
+        nodes = [node for node in self._cluster.nodes if node.node_id in reachable]
+        responses = await asyncio.gather(*(_metadata_of(self._cluster.admin_channel(node)) for node in nodes))
+        known = {
+            node.node_id: response for node, response in zip(nodes, responses, strict=True) if response is not None
+        }
         return newest_state(known)
 
     async def perform(self, action: Action, node: int) -> None:
@@ -146,20 +148,22 @@ def newest_state(known: Mapping[int, GetMetadataResponse]) -> ClusterState:
     if not known:
         return ClusterState(-1, {})
     # Of nodes with the same offset, prefer one with a lease: others may still name the previous controller.
-    newest = max(known.values(), key=lambda each: (each.metadata_offset, not each.stale))
+    newest = max(known.values(), key=lambda response: (response.metadata_offset, not response.stale))
     controller = newest.controller_id if newest.controller_id in known else -1
     partitions = {
-        TopicPartition(topic.name, each.partition): PartitionInfo(each.leader_id, tuple(each.isr), tuple(each.replicas))
+        TopicPartition(topic.name, partition.partition): PartitionInfo(
+            partition.leader_id, tuple(partition.isr), tuple(partition.replicas)
+        )
         for topic in newest.topics
-        for each in topic.partitions
+        for partition in topic.partitions
     }
-    return ClusterState(controller, partitions, frozenset(node for node, each in known.items() if each.stale))
+    return ClusterState(controller, partitions, frozenset(node for node, response in known.items() if response.stale))
 
 
 async def _metadata_of(channel: grpc.aio.Channel) -> GetMetadataResponse | None:
     """Return the metadata of one node, or None if it does not answer."""
     async with channel:
         try:
-            return await AdminServiceStub(channel).GetMetadata(GetMetadataRequest(), timeout=ASK_TIMEOUT_S)
+            return await AdminServiceStub(channel).GetMetadata(GetMetadataRequest(), timeout=METADATA_TIMEOUT_S)
         except grpc.aio.AioRpcError:
             return None

@@ -1,4 +1,8 @@
-"""Test support: pytest fixtures, a unittest test case, a container for Testcontainers, and `TestApp` for handlers."""
+"""Test support: pytest fixtures, a unittest test case, a container for Testcontainers, and `TestApp` for handlers.
+
+Start with `plugin.py` for the fixtures, which use real nodes, or with `app.py` for `TestApp`, which runs on
+`memory_cluster.py`.
+"""
 
 # This module imports nothing, because every pytest session with Ottla installed loads it.
 TYPE_CHECKING = False

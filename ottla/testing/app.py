@@ -26,13 +26,18 @@ class _OpenApp:
         self._cluster = cluster or MemoryCluster()
 
     def read(self, topic: str, count: int | None = None) -> list[ConsumerRecord]:
-        """Return the first `count` records of a topic, or all, in order within each partition."""
-        found = [
+        """Return the records of a topic, in order within each partition.
+
+        Args:
+            topic: The name of the topic.
+            count: Return only this many of the first records.
+        """
+        records = [
             ConsumerRecord(topic, number, *record, self._cluster.ids[topic])
             for number, partition in enumerate(self._cluster.topics.get(topic, []))
             for record in partition.records
         ]
-        return found[:count]
+        return records[:count]
 
 
 class TestApp(_OpenApp):
@@ -50,6 +55,10 @@ class TestApp(_OpenApp):
     it.
 
     In a coroutine, `async with TestApp(app) as test:` provides an `AsyncTestApp`, which does not block its event loop.
+
+    Args:
+        app: The app to test.
+        cluster: Internal; leave it out.
     """
 
     __test__ = False
@@ -77,35 +86,65 @@ class TestApp(_OpenApp):
         await self._apps.thread.run_beside(self._apps.stop(self._app))
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine in the event loop of the app and return its result, for example to query a database through
-        the app's asynchronous engine.
+        """Run a coroutine in the event loop of the app and return its result.
+
+        Args:
+            work: The coroutine, such as a query through the app's asynchronous engine.
         """
         return self._apps.thread.run(work)
 
     def topic(self, name: str, *, partitions: int = 1) -> str:
-        """Give a topic several partitions, before it has records."""
+        """Give a topic several partitions, before it has records.
+
+        Args:
+            name: The name of the topic.
+            partitions: The number of partitions.
+
+        Returns:
+            The name.
+        """
         return self.run(self._apps.topic(name, partitions))
 
     def send(self, topic: str, values: Iterable[Any]) -> None:
-        """Send records. A pair is a key and a value. Values other than bytes and text are sent as JSON."""
+        """Send records to a topic.
+
+        Args:
+            topic: The name of the topic.
+            values: One value for each record, or a pair of a key and a value. Values other than bytes and text are sent
+                as JSON.
+        """
         self.run(self._apps.send(topic, values))
 
     def settle(self, limit: Duration = "48h") -> None:
-        """Run the app until nothing is left to do, and all its records are sent. Retries run at their simulated time,
-        without waiting. Scheduled functions only run if they are due by then; `advance` runs them.
+        """Run the app until nothing is left to do, and all its records are sent.
 
-        Raises TimedOutError if records are still being retried after `limit`, and the error that stopped the app, if
-        any.
+        Retries run at their simulated time, without waiting. Scheduled functions only run if they are due by then;
+        `advance` runs them. If an error has stopped the app, this raises it.
+
+        Args:
+            limit: The maximum simulated time.
+
+        Raises:
+            TimedOutError: Records are still being retried after `limit`.
         """
         self.run(self._apps.settle(limit))
 
     def advance(self, duration: Duration) -> None:
-        """Advance the time, for example by "10m", and run what is due."""
+        """Advance the simulated time, and run what is due.
+
+        Args:
+            duration: Seconds, a timedelta, or text such as "10m".
+        """
         self.run(self._apps.advance(duration))
 
     def redrive(self, **wanted: Any) -> int:
-        """Redrive all open dead letters, or those that match the filter of `OpenDeadLetters.find`. Returns their
-        number.
+        """Redrive the dead letters that wait.
+
+        Args:
+            **wanted: Filters of `OpenDeadLetters.find`; without any, all are redriven.
+
+        Returns:
+            The number of redriven dead letters.
         """
         return self.run(self._apps.redrive(self._app, wanted))
 
@@ -114,25 +153,64 @@ class AsyncTestApp(_OpenApp):
     """`TestApp` with methods for coroutines, of asyncio or trio. The app has an event loop of its own."""
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine in the event loop of the app and return its result."""
+        """Run a coroutine in the event loop of the app and return its result.
+
+        Args:
+            work: The coroutine, such as a query through the app's asynchronous engine.
+        """
         return await self._apps.thread.run_beside(work)
 
     async def topic(self, name: str, *, partitions: int = 1) -> str:
-        """Give a topic several partitions, before it has records."""
+        """Give a topic several partitions, before it has records.
+
+        Args:
+            name: The name of the topic.
+            partitions: The number of partitions.
+
+        Returns:
+            The name.
+        """
         return await self.run(self._apps.topic(name, partitions))
 
     async def send(self, topic: str, values: Iterable[Any]) -> None:
-        """Send records. A pair is a key and a value."""
+        """Send records to a topic.
+
+        Args:
+            topic: The name of the topic.
+            values: One value for each record, or a pair of a key and a value. Values other than bytes and text are sent
+                as JSON.
+        """
         await self.run(self._apps.send(topic, values))
 
     async def settle(self, limit: Duration = "48h") -> None:
-        """Run the app until nothing is left to do. Raises TimedOutError after `limit` of simulated time."""
+        """Run the app until nothing is left to do, and all its records are sent.
+
+        Retries run at their simulated time, without waiting. Scheduled functions only run if they are due by then;
+        `advance` runs them. If an error has stopped the app, this raises it.
+
+        Args:
+            limit: The maximum simulated time.
+
+        Raises:
+            TimedOutError: Records are still being retried after `limit`.
+        """
         await self.run(self._apps.settle(limit))
 
     async def advance(self, duration: Duration) -> None:
-        """Advance the time, for example by "10m", and run what is due."""
+        """Advance the simulated time, and run what is due.
+
+        Args:
+            duration: Seconds, a timedelta, or text such as "10m".
+        """
         await self.run(self._apps.advance(duration))
 
     async def redrive(self, **wanted: Any) -> int:
-        """Redrive all open dead letters, or those that match the filter. Returns their number."""
+        """Redrive the dead letters that wait.
+
+        Args:
+            **wanted: Filters of `OpenDeadLetters.find`; without any, all are redriven.
+
+        Returns:
+            The number of redriven dead letters.
+        """
         return await self.run(self._apps.redrive(self._app, wanted))

@@ -30,16 +30,16 @@ def client(item: pytest.Item, kind: str, cluster: "Cluster", **settings: Any) ->
         import ottla
 
         with brokers():
-            made = getattr(ottla, kind)(bootstrap, **settings)
-        item.stash.setdefault(CLIENTS, []).append(made)
-        yield made
+            instance = getattr(ottla, kind)(bootstrap, **settings)
+        item.stash.setdefault(CLIENTS, []).append(instance)
+        yield instance
     else:
         import ottla.sync
 
         with brokers():
             opened = getattr(ottla.sync, kind)(bootstrap, **settings)
-        with opened as made:
-            yield made
+        with opened as instance:
+            yield instance
 
 
 def enclose(item: pytest.Item) -> None:
@@ -59,8 +59,8 @@ def _with_clients(clients: list[Any], test: Callable[..., Any]) -> Callable[...,
                 pytrace=False,
             )
         async with AsyncExitStack() as stack:
-            for each in clients:
-                await stack.enter_async_context(each)
+            for client in clients:
+                await stack.enter_async_context(client)
             await test(*arguments, **fixtures)
 
     return enclosed

@@ -77,15 +77,15 @@ class Clusters:
             cluster = self._of_others(item).named(item.name)
             yield UsedCluster(cluster, Report(Journal(), cluster))
             return
-        wanted, fresh = _marked(item, self._usual)
+        options, fresh = _marked(item, self._usual)
         if not fresh:
             if self._shared is None:
-                embedded = self.make(**wanted._asdict())
+                embedded = self.make(**options._asdict())
                 self._shared = embedded, _start_cluster(embedded, self._ending)
             yield self._used(item, *self._shared)
             return
         with ExitStack() as ending:
-            embedded = self.make(**wanted._asdict())
+            embedded = self.make(**options._asdict())
             yield self._used(item, embedded, _start_cluster(embedded, ending))
 
     def make(self, *, nodes: int = 3, **settings: Any) -> "Embedded":
@@ -133,17 +133,17 @@ def _marked(item: pytest.Item, usual: ClusterOptions) -> tuple[ClusterOptions, b
     mark = item.get_closest_marker("ottla")
     if mark is None:
         return usual, False
-    said = dict(mark.kwargs)
-    fresh = bool(said.pop("fresh", False))
-    nodes, settings = said.pop("nodes", None), said.pop("settings", None)
-    processes = bool(said.pop("processes", False))
-    secure = bool(said.pop("secure", usual.secure))
-    if said or mark.args:
-        wrong = ", ".join([*map(repr, mark.args), *said])
+    arguments = dict(mark.kwargs)
+    fresh = bool(arguments.pop("fresh", False))
+    nodes, settings = arguments.pop("nodes", None), arguments.pop("settings", None)
+    processes = bool(arguments.pop("processes", False))
+    secure = bool(arguments.pop("secure", usual.secure))
+    if arguments or mark.args:
+        wrong = ", ".join([*map(repr, mark.args), *arguments])
         pytest.fail(
             f"@pytest.mark.ottla has no argument {wrong}; it accepts fresh, nodes, settings, processes and secure",
             pytrace=False,
         )
     settings = {**usual.settings, **(settings or {})}
-    wanted = ClusterOptions(usual.nodes if nodes is None else nodes, settings, processes, secure)
-    return wanted, fresh or wanted != usual
+    options = ClusterOptions(usual.nodes if nodes is None else nodes, settings, processes, secure)
+    return options, fresh or options != usual

@@ -25,7 +25,7 @@ OTTLA_ADVERTISED_LISTENERS="$(<{ADDRESSES}),GRPC://$inside:{GRPC_INSIDE},KAFKA:/
 exec ottla server --config /etc/ottla/node.toml
 """
 """Docker chooses the advertised ports only after the container has started, so the node waits for them."""
-TELL = f'printf %s "$0" > {ADDRESSES}.new && mv {ADDRESSES}.new {ADDRESSES}'
+WRITE_ADDRESSES = f'printf %s "$0" > {ADDRESSES}.new && mv {ADDRESSES}.new {ADDRESSES}'
 
 
 class OttlaContainer(DockerContainer):
@@ -38,10 +38,14 @@ class OttlaContainer(DockerContainer):
 
     Containers in the same network reach it by its name, on port 9092 (Kafka) and 9090 (gRPC). Configure it with
     environment variables: `.with_env("OTTLA_NUM_PARTITIONS", "3")`.
+
+    Args:
+        image: The image that `docker compose build` builds in Ottla's repository.
+        port: The port for Kafka clients, in the container.
+        **kwargs: Further arguments of `DockerContainer`.
     """
 
     def __init__(self, image: str = "ottla", port: int = KAFKA, **kwargs: Any) -> None:
-        """image: built by `docker compose build` in Ottla's repository. port: for Kafka clients, in the container."""
         super().__init__(image, **kwargs)
         self.port = port
         self.with_exposed_ports(port, GRPC)
@@ -58,12 +62,22 @@ class OttlaContainer(DockerContainer):
         return self
 
     def with_cluster_id(self, cluster_id: str) -> Self:  # noqa: ARG002
-        """Do nothing: a cluster chooses its id when it is formed."""
+        """Do nothing: a cluster chooses its id when it is formed.
+
+        Args:
+            cluster_id: It is ignored.
+        """
         return self
 
     def start(self, timeout: Duration = 30) -> Self:
-        """Start the container, and wait until it serves. Raises TimedOutError, ContainerStartException with the node's
-        log.
+        """Start the container, and wait until it serves.
+
+        Args:
+            timeout: How long to wait.
+
+        Raises:
+            TimedOutError: The node does not serve in time.
+            ContainerStartException: The node has ended. The message has its log.
         """
         timeout_s = seconds(timeout, "start(timeout)")
         ends_s = time.perf_counter() + timeout_s
@@ -75,7 +89,7 @@ class OttlaContainer(DockerContainer):
             error.add_note(f"`docker build -t {self.image} .` in Ottla's repository builds the image")
             raise
         advertised = f"KAFKA_HOST://{self.get_bootstrap_server()},GRPC_HOST://{self.get_grpc_address()}"
-        self.exec(["bash", "-c", TELL, advertised])
+        self.exec(["bash", "-c", WRITE_ADDRESSES, advertised])
         while obstacle := self._obstacle():
             if time.perf_counter() > ends_s:
                 raise TimedOutError(
@@ -95,10 +109,10 @@ class OttlaContainer(DockerContainer):
     def _obstacle(self) -> str:
         """Return why the node does not serve yet."""
         try:
-            said = self.exec(["ottla-ready"])
+            result = self.exec(["ottla-ready"])
         except APIError:
             raise ContainerStartException(f"the node has ended; its log: {self._log()}") from None
-        return said.output.decode().strip() or "no answer" if said.exit_code else ""
+        return result.output.decode().strip() or "no answer" if result.exit_code else ""
 
     def _log(self) -> str:
         return b"".join(self.get_logs()).decode(errors="replace")[-LOG_CHARACTERS:]

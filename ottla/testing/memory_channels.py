@@ -122,15 +122,15 @@ def _topic(cluster: MemoryCluster, name: str) -> admin_pb2.Topic:
 
 def _create_topics(cluster: MemoryCluster, request: admin_pb2.CreateTopicsRequest) -> admin_pb2.CreateTopicsResponse:
     created = []
-    for each in request.topics:
-        if each.name in cluster.topics:
-            error = _error(ErrorCode.TOPIC_ALREADY_EXISTS, f"topic {each.name} already exists")
-            created.append(admin_pb2.CreatedTopic(name=each.name, error=error))
+    for topic in request.topics:
+        if topic.name in cluster.topics:
+            error = _error(ErrorCode.TOPIC_ALREADY_EXISTS, f"topic {topic.name} already exists")
+            created.append(admin_pb2.CreatedTopic(name=topic.name, error=error))
             continue
-        count = max(1, each.partitions, len(each.assignments))
+        count = max(1, topic.partitions, len(topic.assignments))
         if not request.validate_only:
-            cluster.widen(each.name, count)
-        created.append(admin_pb2.CreatedTopic(name=each.name, topic_id=cluster.ids[each.name], partitions=count))
+            cluster.widen(topic.name, count)
+        created.append(admin_pb2.CreatedTopic(name=topic.name, topic_id=cluster.ids[topic.name], partitions=count))
     return admin_pb2.CreateTopicsResponse(topics=created)
 
 
@@ -146,7 +146,7 @@ def _producer_id(_: MemoryCluster, __: log_pb2.InitProducerIdRequest) -> log_pb2
 
 
 def _produce(cluster: MemoryCluster, sent: log_pb2.StreamProduceRequest) -> log_pb2.StreamProduceResponse:
-    produced = [_append(cluster, each) for each in sent.request.partitions]
+    produced = [_append(cluster, partition) for partition in sent.request.partitions]
     response = log_pb2.ProduceResponse(partitions=produced)
     return log_pb2.StreamProduceResponse(correlation_id=sent.correlation_id, response=response)
 
@@ -171,15 +171,15 @@ def _publish(cluster: MemoryCluster, request: messaging_pb2.PublishRequest) -> m
     if request.HasField("deliver_at"):
         due = DeliveryTime(at_ms=request.deliver_at.ToMilliseconds())
     published = []
-    for each in request.records:
-        key = each.key if each.HasField("key") else None
-        value = each.value if each.HasField("value") else None
-        headers = [(header.key, header.value if header.HasField("value") else None) for header in each.headers]
+    for sent in request.records:
+        key = sent.key if sent.HasField("key") else None
+        value = sent.value if sent.HasField("value") else None
+        headers = [(header.key, header.value if header.HasField("value") else None) for header in sent.headers]
         count = len(cluster.topics[request.topic])
         partition = randrange(count) if key is None else partition_for_key(key, count)
         if request.HasField("partition"):
             partition = request.partition
-        record = NewRecord(key, value, _simulated(cluster, headers), each.timestamp_ms or None)
+        record = NewRecord(key, value, _simulated(cluster, headers), sent.timestamp_ms or None)
         cluster.append_later(due, request.topic, partition, record)
         published.append(messaging_pb2.PublishedRecord(partition=partition, offset=-1))
     return messaging_pb2.PublishResponse(records=published)

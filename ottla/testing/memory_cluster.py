@@ -22,7 +22,7 @@ BEGINS_MS = 1_767_225_600_000
 
 
 class ManualClock:
-    """A simulated clock, which advances only in `go_on`."""
+    """A simulated clock, which advances only in `advance_to`."""
 
     def __init__(self) -> None:
         self._now_ms = BEGINS_MS
@@ -63,7 +63,7 @@ class ManualClock:
         """Return the same, without scheduled functions: there is always a next run."""
         return min((due_ms for event, due_ms in self._due.items() if event not in self._runs), default=NEVER_MS)
 
-    def go_on(self, to_ms: int) -> None:
+    def advance_to(self, to_ms: int) -> None:
         """Advance the time."""
         self._now_ms = max(to_ms, self._now_ms)
         for event, due_ms in self._due.items():
@@ -95,11 +95,11 @@ class MemoryPartition:
         self.more = asyncio.Event()
         return offset
 
-    def read(self, offset: int, most: int) -> Sequence[Record]:
+    def read(self, offset: int, max_records: int) -> Sequence[Record]:
         """Return records from an offset on. Raises RecordGoneError."""
         if offset < self.start:
             raise RecordGoneError(f"records before offset {self.start} are deleted")
-        return self.records[offset - self.start :][:most]
+        return self.records[offset - self.start :][:max_records]
 
 
 class KnownOffset:
@@ -125,9 +125,9 @@ class MemoryLogReader:
         while self._next >= self._partition.end:
             await self._partition.more.wait()
         self._next = max(self._next, self._partition.start)
-        found = self._partition.read(self._next, self._partition.end)
+        records = self._partition.read(self._next, self._partition.end)
         self._next = self._partition.end
-        return found
+        return records
 
     def close(self) -> None:
         """Do nothing, because there is nothing to release."""
@@ -166,20 +166,20 @@ class MemoryCluster:
 
     def discard_delayed(self) -> None:
         """Discard the records whose time has not come."""
-        for each in self._later:
-            each.cancel()
+        for task in self._later:
+            task.cancel()
 
     def widen(self, topic: str, partitions: int) -> None:
         """Create a topic, or add partitions to it, so that it has at least this many."""
-        found = self.topics[topic]
-        found.extend(MemoryPartition() for _ in range(partitions - len(found)))
+        existing = self.topics[topic]
+        existing.extend(MemoryPartition() for _ in range(partitions - len(existing)))
 
     def append(self, topic: str, partition: int, record: NewRecord) -> int:
         """Append a record, and return its offset."""
         self.moves += 1
         offset = self.topics[topic][partition].append(record, self.clock.now_ms())
-        for each in self.members:
-            each.more.set()
+        for member in self.members:
+            member.more.set()
         return offset
 
     def append_later(self, due: DeliveryTime, topic: str, partition: int, record: NewRecord) -> None:
@@ -192,6 +192,7 @@ class MemoryCluster:
             self.append(topic, partition, record)
 
         self.moves += 1
+        # No task group: this cluster has no task of its own. `discard_delayed` cancels what is left.
         task = asyncio.get_running_loop().create_task(deliver())
         self._later.add(task)
         task.add_done_callback(self._later.discard)
@@ -247,9 +248,9 @@ class MemoryCluster:
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
         """Delete the records before an offset."""
-        found = self.topics[topic][partition]
-        del found.records[: offset - found.start]
-        found.start = max(found.start, offset)
+        log = self.topics[topic][partition]
+        del log.records[: offset - log.start]
+        log.start = max(log.start, offset)
 
 
 class MemoryMember:
@@ -291,34 +292,34 @@ class MemoryMember:
         self, timeout_s: float, max_records: int
     ) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
         """Return the next records."""
-        await self._look_for_topics()
-        found = self._take_records(max_records)
-        if not found:
+        await self._refresh_topics()
+        polled = self._take_records(max_records)
+        if not polled:
             self.more.clear()
             try:
                 async with asyncio.timeout(timeout_s):
                     await self.more.wait()
             except TimeoutError:
                 return []
-            found = self._take_records(max_records)
-        return found
+            polled = self._take_records(max_records)
+        return polled
 
-    def _take_records(self, most: int) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
-        found: list[tuple[TopicPartition, Sequence[Record]]] = []
+    def _take_records(self, max_records: int) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
+        polled: list[tuple[TopicPartition, Sequence[Record]]] = []
         for where, position in self._positions.items():
             if where not in self._paused:
                 log = self._cluster.topics[where.topic][where.partition]
-                records = log.read(position, most)
-                most -= len(records)
+                records = log.read(position, max_records)
+                max_records -= len(records)
                 self._cluster.moves += len(records)
                 self._positions[where] = position + len(records)
                 if records:
-                    found.append((where, records))
-        return found
+                    polled.append((where, records))
+        return polled
 
-    async def _look_for_topics(self) -> None:
+    async def _refresh_topics(self) -> None:
         if isinstance(self._topics, re.Pattern):
-            names = [each for each in self._cluster.topics if self._topics.fullmatch(each)]
+            names = [name for name in self._cluster.topics if self._topics.fullmatch(name)]
         else:
             names = list(self._topics)
         fresh = [

@@ -83,8 +83,8 @@ def ottla_producer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> 
     """Provide a producer: `ottla.Producer` in a coroutine, otherwise `ottla.sync.Producer`."""
     from ottla.testing.clients import client
 
-    with client(request.node, "Producer", ottla_cluster) as found:
-        yield found
+    with client(request.node, "Producer", ottla_cluster) as producer:
+        yield producer
 
 
 @pytest.fixture
@@ -93,8 +93,8 @@ def ottla_consumer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> 
     from ottla.testing.clients import client
 
     group = ottla_cluster.group()
-    with client(request.node, "Consumer", ottla_cluster, group_id=group) as found:
-        yield found
+    with client(request.node, "Consumer", ottla_cluster, group_id=group) as consumer:
+        yield consumer
 
 
 @pytest.fixture
@@ -102,8 +102,8 @@ def ottla_admin(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Ite
     """Provide an admin client: `ottla.Admin` in a coroutine, otherwise `ottla.sync.Admin`."""
     from ottla.testing.clients import client
 
-    with client(request.node, "Admin", ottla_cluster) as found:
-        yield found
+    with client(request.node, "Admin", ottla_cluster) as admin:
+        yield admin
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -23,24 +23,24 @@ class Report:
         """Return titles and texts of the sections that are not empty."""
         lines = self._journal.since(self._begins)
         own = f"leading partition={self._cluster.name}"
-        turns = [each for each in lines if each.text.startswith((*TURNING_POINTS, own))]
-        found = {
+        turns = [line for line in lines if line.text.startswith((*TURNING_POINTS, own))]
+        sections = {
             "Ottla: leader changes (seconds)": _shown(turns, lines),
-            "Ottla: warnings of the nodes": _shown([each for each in lines if each.level != "info"], lines),
+            "Ottla: warnings of the nodes": _shown([line for line in lines if line.level != "info"], lines),
             "Ottla: groups": self._groups(),
         }
-        return [(title, text) for title, text in found.items() if text]
+        return [(title, text) for title, text in sections.items() if text]
 
     def _groups(self) -> str:
         try:
-            found = self._cluster.diagnosis()
+            diagnosis = self._cluster.diagnosis()
         except (OttlaError, TimeoutError) as error:
             return f"unknown: {str(error) or 'the cluster did not describe its groups in time'}"
-        return "\n".join(f"{group}: {' '.join(sentences)}" for group, sentences in found.items())
+        return "\n".join(f"{group}: {' '.join(sentences)}" for group, sentences in diagnosis.items())
 
 
 def _shown(lines: list[LogLine], of: Iterable[LogLine]) -> str:
     """Format the last lines, with the seconds since the first line."""
-    began_s = next((each.at_s for each in of), 0.0)
+    began_s = next((line.at_s for line in of), 0.0)
     left_out = [f"... {len(lines) - LINES_MAX} before"] if len(lines) > LINES_MAX else []
-    return "\n".join([*left_out, *(each.format(began_s) for each in lines[-LINES_MAX:])])
+    return "\n".join([*left_out, *(line.format(began_s) for line in lines[-LINES_MAX:])])

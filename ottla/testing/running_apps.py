@@ -22,7 +22,7 @@ from ottla.retries.ports import NewRecord
 from ottla.testing.memory_channels import MemoryChannels
 from ottla.testing.memory_cluster import MemoryCluster
 
-STILL = 5
+IDLE_ITERATIONS = 5
 """After this many iterations of the event loop without activity, the apps are considered idle."""
 HANDLER_S = 30.0
 SENDER_S = 5.0
@@ -92,7 +92,7 @@ class RunningApps:
 
     async def topic(self, name: str, partitions: int) -> str:
         """Give a topic several partitions."""
-        if any(each.end for each in self.cluster.topics[name]):
+        if any(partition.end for partition in self.cluster.topics[name]):
             raise OttlaError(f"topic {name} already has records: call `topic` before the first `send`")
         self.cluster.widen(name, partitions)
         return name
@@ -101,14 +101,14 @@ class RunningApps:
         """Send records."""
         if isinstance(values, str | bytes | Mapping):
             raise OttlaError(f"{values!r:.60} is a single record; `send` takes a list: [{values!r:.60}]")
-        for each in values:
-            key, value = each if isinstance(each, tuple) else (None, each)
+        for item in values:
+            key, value = item if isinstance(item, tuple) else (None, item)
             await self.cluster.publish(topic, NewRecord(encode_key(key), encode(value), ()))
 
-    async def redrive(self, app: App, wanted: Mapping[str, Any]) -> int:
+    async def redrive(self, app: App, filters: Mapping[str, Any]) -> int:
         """Redrive dead letters. Returns their number."""
         dead_letters = OpenDeadLetters(self.cluster, app.group)
-        return await dead_letters.redrive(await dead_letters.find(**wanted))
+        return await dead_letters.redrive(await dead_letters.find(**filters))
 
     async def settle(self, limit: Duration) -> None:
         """Run the apps until nothing is left to do. Raises TimedOutError if that takes longer than `limit`, in
@@ -126,8 +126,8 @@ class RunningApps:
         """Advance the time, and run what is due."""
         ends_ms = self.cluster.clock.now_ms() + milliseconds(duration, "advance(duration)")
         await self._run_until(ends_ms)
-        self.cluster.clock.go_on(ends_ms)
-        await self._until_still()
+        self.cluster.clock.advance_to(ends_ms)
+        await self._until_idle()
 
     async def _run_until(self, ends_ms: int, *, settles: bool = False) -> int:
         """Run everything that is due until then. Returns when the next task is due.
@@ -136,11 +136,11 @@ class RunningApps:
         """
         clock = self.cluster.clock
         while True:
-            await self._until_still()
+            await self._until_idle()
             due_ms = clock.next_work_ms if settles else clock.next_due_ms
             if due_ms > ends_ms:
                 return due_ms
-            clock.go_on(clock.next_due_ms)
+            clock.advance_to(clock.next_due_ms)
 
     @property
     def _activity(self) -> int:
@@ -148,7 +148,7 @@ class RunningApps:
         workers = (worker for runner in self._runners.values() for worker in runner.workers)
         return self.cluster.moves + sum(sum(counts.calls) for worker in workers for counts in worker.partitions.counts)
 
-    async def _until_still(self) -> None:
+    async def _until_idle(self) -> None:
         """Wait until no handler is running, no record is being sent or read, and nothing changes."""
         cluster = self.cluster
         moves, still = -1, 0
@@ -158,13 +158,13 @@ class RunningApps:
                 runner.check()
             await asyncio.sleep(0)
             waited_s = real_time.monotonic() - since_s
-            workers = [each for runner in self._runners.values() for each in runner.workers]
-            busy = any(each.partitions.busy for each in workers)
+            workers = [worker for runner in self._runners.values() for worker in runner.workers]
+            busy = any(worker.partitions.busy for worker in workers)
             sending = self._are_sending(real_time.monotonic() - sending_since_s)
             activity = self._activity
             if not sending or activity != moves:
                 sending_since_s = real_time.monotonic()
-            if busy or sending or activity != moves or not all(each.partitions.ready.is_set() for each in workers):
+            if busy or sending or activity != moves or not all(worker.partitions.ready.is_set() for worker in workers):
                 if waited_s > HANDLER_S and busy:
                     raise TimedOutError(f"a handler has not finished within {HANDLER_S:g} s of real time")
                 if activity != moves:
@@ -174,19 +174,21 @@ class RunningApps:
                     await asyncio.sleep(0.0005)
                 continue
             still += 1
-            if any(each.will_receive_records() for each in cluster.members):
+            if any(member.will_receive_records() for member in cluster.members):
                 if waited_s > HANDLER_S:
                     raise TimedOutError(f"an app has not read its records within {HANDLER_S:g} s of real time")
-            elif still >= STILL:
+            elif still >= IDLE_ITERATIONS:
                 await _until_outboxes_are_empty()
                 if self._activity == moves:
                     return
 
     def _are_sending(self, waited_s: float) -> bool:
-        pending = [each for each in process_channels.senders if each.channels is self._channels and not each.idle]
+        pending = [
+            sender for sender in process_channels.senders if sender.channels is self._channels and not sender.idle
+        ]
         if waited_s > SENDER_S:
-            for each in pending:
-                process_channels.stopped(each)
+            for sender in pending:
+                process_channels.stopped(sender)
         return bool(pending)
 
 
