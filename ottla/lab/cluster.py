@@ -17,9 +17,9 @@ from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.common.clock import real_time
 from ottla.common.durations import Duration, seconds
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.active_fault import ActiveFault, F
-from ottla.lab.faults import Cut, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow
-from ottla.lab.interception import Interception, Reply
+from ottla.lab.active_fault import ActiveFault
+from ottla.lab.cluster_faults import ClusterFaults
+from ottla.lab.faults import Kill
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.nodes import Nodes, PartitionInfo
 from ottla.lab.topics import TopicClient
@@ -43,7 +43,7 @@ class UnknownPartitionError(OttlaError):
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
-class Cluster:
+class Cluster(ClusterFaults):
     """A running cluster, of three real nodes by default. Its methods may be called from any thread."""
 
     def __init__(
@@ -80,7 +80,11 @@ class Cluster:
         return f"<Cluster of nodes {', '.join(map(str, self.nodes))} at {self.kafka}>"
 
     def named(self, name: str) -> "Cluster":
-        """Return the same cluster with another prefix for generated topic and group names."""
+        """Return the same cluster with another prefix for generated topic and group names.
+
+        Args:
+            name: The prefix.
+        """
         return Cluster(
             thread=self._thread,
             nodes=self._nodes,
@@ -242,7 +246,15 @@ class Cluster:
         return len(records)
 
     def snapshot(self, topic: str, file: str | Path) -> int:
-        """Write all current records of a topic to a file that `seed` can read. Returns the number of records."""
+        """Write all current records of a topic to a file that `seed` can read.
+
+        Args:
+            topic: The name of the topic.
+            file: The file to write, as JSON lines.
+
+        Returns:
+            The number of records.
+        """
         records = self.read(topic)
         Path(file).write_bytes(b"".join(encode(record) + b"\n" for record in records))
         return len(records)
@@ -250,14 +262,24 @@ class Cluster:
     # State of the cluster.
 
     def leader_of(self, topic: str, partition: int = 0, *, key: bytes | str | None = None) -> int:
-        """Return the node that leads a partition, or the partition of a key; -1 while there is no leader."""
+        """Return the node that leads a partition, or the partition of a key; -1 while there is no leader.
+
+        Args:
+            topic: The name of the topic.
+            partition: The number of the partition.
+            key: Selects the partition by a record's key instead.
+        """
         topic_partition = self._partition(topic, partition, key)
         return self._observe(
             f"leader_of({topic_partition.topic}-{topic_partition.partition})", self._state(topic_partition).leader
         )
 
     def in_sync(self, topic: str) -> bool:
-        """Return whether every partition of a topic has a leader, and all its replicas are in sync."""
+        """Return whether every partition of a topic has a leader, and all its replicas are in sync.
+
+        Args:
+            topic: The name of the topic.
+        """
         partitions = {
             partition.partition: state for partition, state in self._partitions().items() if partition.topic == topic
         }
@@ -267,7 +289,11 @@ class Cluster:
         )
 
     def committed(self, group: str) -> dict[TopicPartition, int]:
-        """Return the committed offsets of a group by partition. Each is the offset of the next record to read."""
+        """Return the committed offsets of a group by partition. Each is the offset of the next record to read.
+
+        Args:
+            group: The id of the consumer group.
+        """
         self.groups.add(group)
         facts = self._thread.run(self._clients.group(group))
         offsets = (
@@ -281,6 +307,9 @@ class Cluster:
         """Return how many records a group has not committed yet, or -1 while that is unknown.
 
         It is unknown while the group reads no partitions, or one of them has no leader.
+
+        Args:
+            group: The id of the consumer group.
         """
         self.groups.add(group)
         facts = self._thread.run(self._clients.group(group))
@@ -330,7 +359,16 @@ class Cluster:
     async def until(
         self, condition: Callable[[], object | Awaitable[object]], *, timeout: Duration = TIMEOUT_S, what: str = ""
     ) -> None:
-        """Wait as `wait_until` does, without blocking the event loop. The condition may be a coroutine function."""
+        """Wait as `wait_until` does, without blocking the event loop.
+
+        Args:
+            condition: A plain or async function that is called repeatedly.
+            timeout: How long to wait.
+            what: Describes the condition in the error. By default, its source text does.
+
+        Raises:
+            TimedOutError: The condition is still false.
+        """
         waiting = ConditionWait(what or condition_source(condition), seconds(timeout, "timeout"))
         while True:
             self._seen.clear()
@@ -342,85 +380,20 @@ class Cluster:
 
     # Faults.
 
-    def kill(self, *nodes: int) -> ActiveFault[Kill]:
-        """Kill nodes at once. They start again at the end of the block."""
-        victims = self._require_nodes(nodes)
-        named = ", ".join(map(str, victims))
-        return self._inject_fault(Kill(self._nodes, *victims), f"node {named} is killed")
-
     def kill_leader(self, topic: str, partition: int = 0, *, key: bytes | str | None = None) -> ActiveFault[Kill]:
-        """Kill the leader of a partition. Another replica takes over."""
+        """Kill the leader of a partition. Another replica takes over.
+
+        Args:
+            topic: The name of the topic.
+            partition: The number of the partition.
+            key: Selects the partition by a record's key instead.
+        """
         return self.kill(self._leader(topic, partition, key))
 
     def kill_controller(self) -> ActiveFault[Kill]:
         """Kill the active controller. Another node takes over."""
         self.wait_until(lambda: self.controller >= 0, what="there is a controller")
         return self.kill(self.controller)
-
-    def pause(self, node: int) -> ActiveFault[Pause]:
-        """Freeze a node but keep its connections open, as a long garbage collection or a frozen machine does."""
-        (victim,) = self._require_nodes([node])
-        return self._inject_fault(Pause(self._nodes, victim), f"node {victim} is paused")
-
-    def isolate(self, node: int) -> ActiveFault[Isolate]:
-        """Cut a node off from all other nodes. Clients can still reach it."""
-        (victim,) = self._require_nodes([node])
-        return self._inject_fault(Isolate(self._nodes, victim), f"node {victim} is cut off")
-
-    def cut(self, one: int, other: int) -> ActiveFault[Cut]:
-        """Cut the connection between two nodes."""
-        if len(self._require_nodes([one, other])) < 2:
-            raise OttlaError(f"node {one} cannot be cut from itself; name two nodes")
-        return self._inject_fault(Cut(self._nodes, one, other), f"the link between nodes {one} and {other} is cut")
-
-    def slow(self, node: int, delay_ms: float) -> ActiveFault[Slow]:
-        """Delay all traffic between a node and the other nodes."""
-        (victim,) = self._require_nodes([node])
-        if delay_ms < 0:
-            raise OttlaError(f"delay_ms={delay_ms:g} is not a delay; it cannot be less than 0")
-        fault = Slow(self._nodes, victim, delay_ms / 1000)
-        return self._inject_fault(fault, f"the traffic of node {victim} is delayed by {delay_ms:g} ms")
-
-    def full_disk(self, node: int) -> ActiveFault[FullDisk]:
-        """Fill the disk of a node, so that it cannot store more records."""
-        (victim,) = self._require_nodes([node])
-        return self._inject_fault(FullDisk(self._nodes, victim), f"the disk of node {victim} is full")
-
-    def power_cut(self) -> ActiveFault[PowerCut]:
-        """Cut the power of all machines. Data that was not yet synced to disk is lost."""
-        return self._inject_fault(PowerCut(self._nodes), "the power is cut")
-
-    def intercept(
-        self,
-        api: str,
-        *,
-        error: ErrorCode | str | int | None = None,
-        delay_ms: float | None = None,
-        drop: bool = False,
-        client_id: str | None = None,
-        times: int | None = None,
-    ) -> ActiveFault[Intercept]:
-        """Give requests of Kafka clients another response. Clients of Ottla are not affected.
-
-            with cluster.intercept("Produce", error="NOT_ENOUGH_REPLICAS", times=2) as hits:
-
-        Pass exactly one of `error`, `delay_ms` and `drop`. A Fetch that is already waiting for records when the block
-        begins may still get its normal response.
-
-        Args:
-            api: Kafka's name of the request.
-            error: Refuse the request with this error instead of processing it.
-            delay_ms: Process the request and delay the response. A delay longer than the client's timeout simulates a
-                node that never responds.
-            drop: Process the request and close the connection, as a node does that dies before it responds.
-            client_id: Intercept only the requests of this client.
-            times: Intercept at most so many requests.
-
-        Returns:
-            A fault whose block gets an object with the `count` of the intercepted requests.
-        """
-        interception = Interception(api, Reply.of(error, delay_ms, drop), client_id, times)
-        return self._inject_fault(Intercept(self._nodes, interception), str(interception))
 
     def move_leader(self, topic: str, partition: int = 0, *, to: int | None = None) -> int:
         """Move the leadership of a partition without a fault, and return the new leader.
@@ -445,9 +418,6 @@ class Cluster:
 
     # Internals.
 
-    def _inject_fault(self, fault: F, what: str) -> ActiveFault[F]:
-        return ActiveFault(self._thread, self._nodes, fault, what)
-
     def _leader(self, topic: str, partition: int, key: bytes | str | None) -> int:
         self.wait_until(lambda: self.leader_of(topic, partition, key=key) >= 0)
         return self.leader_of(topic, partition, key=key)
@@ -469,16 +439,6 @@ class Cluster:
                 f"there is no partition {where.partition} of topic {where.topic!r}; `topic(partitions=...)` creates it"
             )
         return state
-
-    def _require_nodes(self, nodes: Iterable[int]) -> list[int]:
-        requested = list(nodes)
-        known = ", ".join(map(str, self.nodes))
-        if not requested:
-            raise OttlaError(f"no node is named; there are {known}")
-        for node in requested:
-            if node not in self.nodes:
-                raise OttlaError(f"there is no node {node!r}; there are {known}")
-        return list(dict.fromkeys(requested))
 
     def _observe(self, what: str, value: T) -> T:
         self._seen[what] = value
