@@ -12,10 +12,8 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.transactions.coordinator_client import TransactionCoordinatorClient
 from ottla.v1 import messaging_pb2, messaging_pb2_grpc
-from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients, RollbackError, with_clients
+from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients, RollbackError, simulated, with_clients
 from tests.support.seeds import seeds
-
-pytestmark = pytest.mark.virtual_time
 
 Values = list[bytes | None]
 Reader = Callable[[Clients, Values], Coroutine[None, None, None]]
@@ -124,6 +122,7 @@ def test_a_new_member_waits_for_the_offsets_of_an_open_transaction(
     with_clients(scenario)
 
 
+@simulated
 async def test_an_open_transaction_ends_the_log_for_a_consumer(clients: Clients) -> None:
     await clients.fill_source(b"aborted", b"1")
     async with (await clients.producer()).transaction() as tx:
@@ -136,6 +135,7 @@ async def test_an_open_transaction_ends_the_log_for_a_consumer(clients: Clients)
         assert [record.value for record in await fetch_once(ClusterView(clients.addresses), SOURCE, 0, 1)] == [b"1"]
 
 
+@simulated
 async def test_an_abort_rewinds_the_consumer(clients: Clients) -> None:
     await clients.fill_source(b"1", b"2", b"3")
     producer, consumer = await clients.producer(), await clients.member()
@@ -153,6 +153,7 @@ async def test_an_abort_rewinds_the_consumer(clients: Clients) -> None:
     assert (await clients.values(), await clients.committed()) == ([b"1", b"2", b"3"], 8)
 
 
+@simulated
 async def test_the_records_that_a_stopped_producer_has_refused_come_again(clients: Clients) -> None:
     await clients.fill_source(b"1")
     stopped, consumer = await clients.producer(), await clients.member()

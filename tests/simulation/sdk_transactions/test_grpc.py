@@ -8,7 +8,7 @@ import pytest
 from ottla.client.cluster_view import ClusterView
 from ottla.v1 import common_pb2, log_pb2_grpc
 from ottla.v1 import log_pb2 as pb
-from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients
+from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients, simulated
 from tests.storage.batches import batch
 
 
@@ -16,7 +16,7 @@ def log_service(clients: Clients) -> Any:
     return log_pb2_grpc.LogServiceStub(ClusterView(clients.addresses).channel(clients.addresses[0]))
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_a_fetch_leaves_out_aborted_records_or_lists_them(clients: Clients) -> None:
     await clients.fill_source(b"1", b"aborted")
     await clients.values(SOURCE)
@@ -34,7 +34,7 @@ async def test_a_fetch_leaves_out_aborted_records_or_lists_them(clients: Clients
         await log.Fetch(request)
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_a_request_with_a_transactional_id_never_writes_outside_the_transaction(clients: Clients) -> None:
     await clients.producer()
     log = log_service(clients)

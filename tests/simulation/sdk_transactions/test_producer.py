@@ -15,7 +15,15 @@ from ottla.lab.sim_channels import CLIENT
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import common_pb2, groups_pb2
 from tests.cluster.security.authorization.secured import deny
-from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients, RollbackError, running, with_clients
+from tests.simulation.sdk_transactions.clients import (
+    SOURCE,
+    TARGET,
+    Clients,
+    RollbackError,
+    running,
+    simulated,
+    with_clients,
+)
 from tests.support.seeds import seeds
 
 
@@ -30,7 +38,7 @@ async def roll_back() -> None:
     raise RollbackError
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_an_exception_and_a_cancellation_abort(clients: Clients) -> None:
     producer = await clients.producer()
     with pytest.raises(RollbackError):
@@ -44,7 +52,7 @@ async def test_an_exception_and_a_cancellation_abort(clients: Clients) -> None:
     assert await clients.values(isolation_level="read_uncommitted") == [b"raised", b"cancelled", b"both"]
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_batches_in_flight_at_an_abort_do_not_affect_the_next_transaction(clients: Clients) -> None:
     producer = await clients.producer(linger_ms=0, batch_size=1)
     for step in range(20):
@@ -58,7 +66,7 @@ async def test_batches_in_flight_at_an_abort_do_not_affect_the_next_transaction(
     assert await clients.values() == [b"committed"] * 20
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_a_refused_record_aborts_with_its_own_error_even_if_nobody_awaits_it(clients: Clients) -> None:
     await clients.admin.create_topic("compacted", configs={"cleanup.policy": "compact"})
     producer = await clients.producer()
@@ -74,7 +82,7 @@ async def test_a_refused_record_aborts_with_its_own_error_even_if_nobody_awaits_
     assert await clients.values() == [b"next"]
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_a_newer_producer_fences_the_older_one(clients: Clients) -> None:
     older = await clients.producer()
     for _ in range(2):
@@ -83,7 +91,7 @@ async def test_a_newer_producer_fences_the_older_one(clients: Clients) -> None:
     assert await clients.values() == []
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_a_transaction_that_has_timed_out_can_be_run_again(clients: Clients) -> None:
     producer = await clients.producer(transaction_timeout_ms=1000)
 
@@ -101,7 +109,7 @@ async def test_a_transaction_that_has_timed_out_can_be_run_again(clients: Client
     assert await clients.values() == [b"fast"]
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_a_commit_without_a_response_has_an_unknown_outcome(clients: Clients) -> None:
     async def lose_responses() -> None:
         clients.cluster.cut(1, CLIENT)
@@ -116,7 +124,7 @@ async def test_a_commit_without_a_response_has_an_unknown_outcome(clients: Clien
     assert await clients.values() == [b"unknown"] * 2
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_a_refusal_to_find_the_coordinator_is_no_refusal_of_the_commit(clients: Clients) -> None:
     async def find_none(_: CoordinatorLink) -> str:
         raise BrokerError(common_pb2.Error(code=common_pb2.ERROR_CODE_COORDINATOR_NOT_AVAILABLE, retriable=True))
@@ -132,7 +140,7 @@ async def test_a_refusal_to_find_the_coordinator_is_no_refusal_of_the_commit(cli
     assert await clients.values() == [b"committed"]
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_the_next_transaction_completes_an_abort_that_had_no_response(clients: Clients) -> None:
     async def fail_while_down() -> None:
         await clients.cluster.kill(1)
@@ -164,7 +172,7 @@ def test_transactions_continue_soon_after_the_coordinator_is_killed(seed: int) -
     with_clients(scenario, seed, nodes=3)
 
 
-@pytest.mark.virtual_time
+@simulated
 async def test_wrong_use_is_refused_with_the_remedy(clients: Clients) -> None:
     producer = await clients.producer()
     async with producer.transaction() as tx:
