@@ -254,9 +254,10 @@ class MetadataFollower:
     async def _create_missing(self, applied: int, saved: asyncio.Task[bool]) -> None:
         """Create the logs that do not exist yet, or could not be created last time (a full disk, for example).
 
-        applied: the metadata offset that counts as applied after a power loss, once `saved` confirms that it is
-        durable. Until then no log accepts records, and logs assigned after it must wait: if that metadata were lost,
-        they would look as if they had been deleted.
+        Args:
+            applied: The metadata offset that counts as applied after a power loss, once `saved` confirms that it is
+                durable. Until then no log accepts records, and logs assigned after it must wait: if that metadata were
+                lost, they would look as if they had been deleted.
         """
         missing = tuple(identity for identity, replica in self._missing.items() if replica.offset <= applied)
         begun = []

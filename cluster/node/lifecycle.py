@@ -107,7 +107,7 @@ class Lifecycle:
     async def _leave(self) -> None:
         """Hand over the partition leaderships, then the quorum leadership."""
         broker = self._broker
-        await broker.deliveries.close_consumers(ACKNOWLEDGE_S)
+        await broker.deliveries.close(ACKNOWLEDGE_S)
         timeout_s = broker.config.controlled_shutdown_timeout_ms / 1000
         if timeout_s <= 0 or not broker.lease.registered.is_set():
             return

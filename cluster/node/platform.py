@@ -55,7 +55,11 @@ class SupervisedPlatform(Platform, Protocol):
     """A platform that another process controls."""
 
     async def supervise(self, serving: asyncio.Event) -> None:
-        """Run beside the node until cancelled. serving: set when the node has joined its cluster."""
+        """Run beside the node until cancelled.
+
+        Args:
+            serving: Set when the node has joined its cluster.
+        """
         ...
 
 
@@ -63,7 +67,11 @@ class HostMember(Protocol):
     """The duties of a node that `ottla server --nodes` has forked."""
 
     def share_pages(self, broker: Broker, pages: Mapping[str, HttpPage]) -> dict[str, HttpPage]:
-        """Return the pages that cover all nodes of the host, by path. pages: this node's own."""
+        """Return the pages that cover all nodes of the host, by path.
+
+        Args:
+            pages: This node's own.
+        """
         ...
 
     async def resize_host(self, broker: Broker) -> None:

@@ -266,7 +266,11 @@ class Partition:
             self.on_commit.run()
 
     async def delete_expired(self, now_ms: int) -> int:
-        """Delete the expired segments and return how many. now_ms: wall clock. Raises LogOfflineError."""
+        """Delete the expired segments and return how many. Raises LogOfflineError.
+
+        Args:
+            now_ms: Wall clock.
+        """
         end_offset = self.log.local_start_offset if self.uses_object_store else self.high_watermark
         deleted = await self.log.delete_expired(now_ms, end_offset)
         if deleted:
@@ -447,7 +451,8 @@ class Partition:
     def restart_at(self, offset: int, producers: ProducerStates | None = None) -> None:
         """Discard a follower's whole log because the leader's log starts beyond its end.
 
-        producers: the producer state of the records before `offset`.
+        Args:
+            producers: The producer state of the records before `offset`.
         """
         role = self.role
         assert isinstance(role, FollowerState), "a leader never truncates its log"

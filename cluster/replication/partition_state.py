@@ -244,13 +244,14 @@ class LeaderState(msgspec.Struct):
     def may_join(self, eligible: Callable[[int, int], bool], degraded: DegradedFollowers = NONE_DEGRADED) -> int | None:
         """Return the replica to propose as a new ISR member, if one has caught up and nothing is in flight.
 
-        eligible: (node id, broker epoch) -> whether that incarnation is alive and not shutting down (KIP-841).
-
         A follower may join once it holds the high watermark and the start of this leader epoch. Before that, its log
         may still differ from ours or lack records that a consumer has read (KAFKA-7128).
 
         A follower that was removed for its lag must also have caught up since. The high watermark may have stood still,
         and a silent follower would then join and leave without end.
+
+        Args:
+            eligible: (node id, broker epoch) -> whether that incarnation is alive and not shutting down (KIP-841).
         """
         if self.in_flight:
             return None

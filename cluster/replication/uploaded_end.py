@@ -19,9 +19,12 @@ OFFSETS_PER_BATCH = 1 << 30
 
 
 def continue_after_uploads(partition: Partition, registration: PartitionRegistration, now_ms: int) -> bool:
-    """Prepare the log for a leader epoch. now_ms: wall clock. Raises LogOfflineError.
+    """Prepare the log for a leader epoch. Raises LogOfflineError.
 
     Returns False if `object_storage/leaders/elections` must change the log or the metadata first.
+
+    Args:
+        now_ms: Wall clock.
     """
     log, remote, epoch = partition.log, partition.remote, registration.leader_epoch
     missing = range(log.log_end_offset, remote.start_offset if remote.is_downloading else remote.end_offset)

@@ -51,7 +51,11 @@ class SlowRequestLog:
     def note_answered(
         self, request: str, caller: Caller, results: Sequence[TimedAppend], received_ns: int, committed_ns: int
     ) -> None:
-        """Log a request whose response was just passed on, if it was slow. committed_ns: when its wait ended."""
+        """Log a request whose response was just passed on, if it was slow.
+
+        Args:
+            committed_ns: When its wait ended.
+        """
         now_ns = perf_counter_ns()
         if now_ns - received_ns < self._threshold_ns or not results:
             return

@@ -25,7 +25,7 @@ class BatchExecutor(TaskExecutor):
     """
 
     def __init__(self, dispatcher: Dispatcher, route: Route, handler: BatchHandler) -> None:
-        """route: the topic's route, which has a single handler."""
+        """The route must have a single handler."""
         self._dispatcher = dispatcher
         self._route = route
         self._handler = partial(handler.call, wrap=route.wrap)

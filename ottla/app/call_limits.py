@@ -17,7 +17,11 @@ CATCH_UP_MS = 10
 
 
 def check_concurrency(what: str, value: object) -> None:
-    """Raise AppError unless a limit is None or a positive number. what: its name."""
+    """Raise AppError unless a limit is None or a positive number.
+
+    Args:
+        what: The name in the error message.
+    """
     is_valid = value is None or (type(value) is int and value >= 1)
     check_option(what, value, "a whole number from 1, or None for no limit", is_valid=is_valid)
 
@@ -81,7 +85,7 @@ class CallLimiter:
     """Applies the limits of a handler to all its partitions in a process."""
 
     def __init__(self, limits: CallLimits, app_slots: Slots | None, clock: DueClock) -> None:
-        """app_slots: those of `App(max_concurrency=...)`, which all handlers share."""
+        """All handlers share `app_slots`, which come from `App(max_concurrency=...)`."""
         self._limits = limits
         self._own_slots = None if limits.max_concurrency is None else Slots(limits.max_concurrency)
         self._app_slots = app_slots

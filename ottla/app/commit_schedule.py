@@ -10,7 +10,7 @@ class CommitSchedule:
     """Uses the shortest interval of an app's handlers."""
 
     def __init__(self, acks: Sequence[Ack]) -> None:
-        """acks: at least one."""
+        """`acks` must not be empty."""
         self._every_s = min(ack.every_s for ack in acks)
         self._records = min((ack.records for ack in acks if ack.records), default=0)
         self._finished = 0

@@ -316,7 +316,11 @@ class PartitionWorkers:
         return [(owned.counts.handler, call) for owned in self.all.values() for call in owned.lease.running.values()]
 
     def report_omitted_lines(self, *, is_last: bool) -> None:
-        """Log how many lines about failures were omitted. is_last: the worker ends."""
+        """Log how many lines about failures were omitted.
+
+        Args:
+            is_last: The worker ends.
+        """
         for state in self.handlers.values():
             state.failures.report_omitted(is_last=is_last)
         for owned in self.all.values():

@@ -107,23 +107,32 @@ class ClusterPort(Protocol):
         ...
 
     async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> ConsumerPort:
-        """Create a member of a group, which has not subscribed yet. topics: the topics that it will subscribe to.
+        """Create a member of a group, which has not subscribed yet.
 
         Raises AppError if another program uses the group for other topics.
+
+        Args:
+            topics: The topics that it will subscribe to.
         """
         ...
 
     async def publish(
         self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None
     ) -> Awaitable[object]:
-        """Queue a record, for the partition of its key unless one is given. The result completes when all in-sync
-        replicas have the record. due: when consumers get it, None for at once.
+        """Queue a record, for the partition of its key unless one is given.
+
+        The result completes when all in-sync replicas have the record.
+
+        Args:
+            due: When consumers get it, None for at once.
         """
         ...
 
     async def make_topic(self, name: str, like: str | None) -> None:
-        """Create a topic without retention limits unless it exists. like: a topic whose partition count and maximum
-        record size it copies; None: one partition. Raises AppError if an existing topic is unsuitable.
+        """Create a topic without retention limits unless it exists. Raises AppError if an existing topic is unsuitable.
+
+        Args:
+            like: A topic whose partition count and maximum record size it copies; None: one partition.
         """
         ...
 

@@ -21,7 +21,11 @@ MAX_BLOCK_S = 0.01
 
 
 def outcome(task: asyncio.Task[None], *, closed: bool) -> BaseException | None:
-    """Return the error that ended an executor's task. closed: whether the executor may have cancelled it."""
+    """Return the error that ended an executor's task.
+
+    Args:
+        closed: Whether the executor may have cancelled it.
+    """
     if not task.cancelled():
         return task.exception()
     # gRPC cancels a call when its connection is closed.

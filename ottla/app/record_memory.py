@@ -14,7 +14,7 @@ class BufferMemory:
     """
 
     def __init__(self, size: int) -> None:
-        """size: the limit in bytes."""
+        """`size` is the limit in bytes."""
         self._half = size // 2
         self._held: dict[object, int] = {}
         self._partitions: dict[object, int] = {}

@@ -51,7 +51,7 @@ class Route:
         state: HandlerState,
         large_values: LargeValues,
     ) -> None:
-        """subscriptions: those of this topic, at least one."""
+        """The topic must have at least one subscription."""
         self.topic = topic
         self.lease = lease
         self.counts = state.counts
@@ -195,7 +195,8 @@ class Route:
     ) -> FailureReason | None:
         """Report an exception, and log it. Returns its description if the record gets no further attempt.
 
-        in_batch: another record of the call may have caused it.
+        Args:
+            in_batch: Another record of the call may have caused it.
         """
         if self.lease.has_ended:
             return None

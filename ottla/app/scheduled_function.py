@@ -19,9 +19,12 @@ from ottla.retries.core.policy import Retry
 def scheduled(
     group: str, function: Callable[..., Any], schedule: Schedule, retry: Retry, limit_s: float | None
 ) -> HandlerSubscription:
-    """Return the subscription of a scheduled function to the topic of its runs. limit_s: how long a run may take.
+    """Return the subscription of a scheduled function to the topic of its runs.
 
     Raises AppError if the function has other parameters than a datetime, a Message, and those with Depends.
+
+    Args:
+        limit_s: How long a run may take.
     """
     called = Function(function, [Message], limit_s)
     for parameter, annotation in called.parameters:

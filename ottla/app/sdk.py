@@ -67,8 +67,8 @@ class SdkCluster:
     def __init__(
         self, bootstrap: BootstrapOrConfig, reset: Literal["earliest", "latest"], drain_s: float, fetch_bytes: int
     ) -> None:
-        """reset: where a group without committed offsets starts. drain_s: how long handlers of a revoked partition may
-        take. fetch_bytes: the size of each consumer's buffer.
+        """A group without committed offsets starts at `reset`. The handlers of a revoked partition may take
+        `drain_s`. Each consumer has a buffer of `fetch_bytes`.
         """
         self._bootstrap = bootstrap
         self._reset: Literal["earliest", "latest"] = reset

@@ -128,7 +128,7 @@ class SdkLogs:
             if self._compressing is not None:
                 await self._compressing.stop()
         finally:
-            await self._view.close_channels()
+            await self._view.close()
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
         """Queue a record for a partition; the result is its offset."""

@@ -56,7 +56,7 @@ class AppRunner:
     """Runs the app's workers between `start` and `stop`."""
 
     def __init__(self, plan: AppDefinition, cluster: ClusterPort, process: OwnProcess | None = None) -> None:
-        """process: ends if handlers cannot be stopped; None if it must live on."""
+        """If handlers cannot be stopped, `process` ends, unless it is None."""
         self.loop = asyncio.get_running_loop()
         self._group = plan.group
         self._cluster = cluster

@@ -21,7 +21,7 @@ class ValuePublisher:
     """Encodes and sends values. Each call waits until all in-sync replicas have the record."""
 
     def __init__(self, cluster: ClusterPort, encoders: Mapping[str, Encoder]) -> None:
-        """encoders: by topic, for values with a schema."""
+        """`encoders` has the encoder of each topic whose values have a schema."""
         self._cluster = cluster
         self._encoders = encoders
         self._plain = Plain()
@@ -37,10 +37,14 @@ class ValuePublisher:
         due: DeliveryTime | None = None,
         ttl: Duration | None = None,
     ) -> None:
-        """Encode and send a value. due: when consumers get it, None for at once. ttl: counted from then.
+        """Encode and send a value.
 
         Raises PayloadError if it cannot be encoded, TypeError for another key or header, LostPartitionError in a
         handler that is too late, and errors of the cluster.
+
+        Args:
+            due: When consumers get it, None for at once.
+            ttl: Counted from then.
         """
         if not (is_lazy_text(key) or isinstance(key, str | bytes | bytearray | memoryview | None)):
             raise TypeError(f"the key {key!r:.60} is neither text nor bytes: pass str(key)")

@@ -35,7 +35,7 @@ async def unary(bootstrap: str, topic: str, *, rate: int, seconds: float, size: 
 
         return await _send_at_rate(send, rate, seconds, progress)
     finally:
-        await view.close_channels()
+        await view.close()
 
 
 async def sdk(bootstrap: str, topic: str, *, rate: int, seconds: float, size: int, progress: Progress) -> Latencies:

@@ -43,7 +43,7 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
 
     async def close(self) -> None:
         """Close the connections."""
-        await self._view.close_channels()
+        await self._view.close()
 
     async def create_topic(
         self,

@@ -184,8 +184,13 @@ class PartitionQueue:
         value: bytes | None,
         headers: Sequence[Header],
     ) -> tuple[Delivery, int, bool]:
-        """Add a record. payload: its size in bytes. Returns its future, the bytes that it occupies, and whether a batch
-        became full. Batches stay below `batch_size`, unless a single record is larger.
+        """Add a record.
+
+        Returns its future, the bytes that it occupies, and whether a batch became full. Batches stay below
+        `batch_size`, unless a single record is larger.
+
+        Args:
+            payload: Its size in bytes.
         """
         batch = self.waiting[-1] if self.waiting else None
         closed = batch is not None and batch.size + payload + RECORD_OVERHEAD > batch_size

@@ -72,7 +72,11 @@ class BrokerLink:
         return list(self._outstanding.values())
 
     def send(self, parts: Sequence[InFlightBatch], compression: Compression, transactional_id: str) -> None:
-        """Queue one request. transactional_id: "" outside of transactions."""
+        """Queue one request.
+
+        Args:
+            transactional_id: "" outside of transactions.
+        """
         self._correlation_id += 1
         request = pb.ProduceRequest(acks=self._acks, timeout_ms=self._timeout_ms, transactional_id=transactional_id)
         for queue, batch in parts:

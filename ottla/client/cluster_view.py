@@ -73,8 +73,11 @@ class ClusterView:
     """Finds leaders and calls nodes. Keeps all information until newer information arrives."""
 
     def __init__(self, bootstrap: BootstrapOrConfig) -> None:
-        """bootstrap: host:port of some nodes, or a configuration. None: the value of OTTLA_BOOTSTRAP, the addresses in
-        the file of OTTLA_CLIENT_CONFIG, or those of local clusters. Raises ClientConfigError.
+        """Raises ClientConfigError.
+
+        Args:
+            bootstrap: Host:port of some nodes, or a configuration. None: the value of OTTLA_BOOTSTRAP, the addresses in
+                the file of OTTLA_CLIENT_CONFIG, or those of local clusters.
         """
         self._opener = ClientChannels()
         self._bootstrap, self.config = addresses_and_config(bootstrap, is_real=self._opener.reaches_brokers)
@@ -291,7 +294,7 @@ class ClusterView:
                     raise TlsError(problem)
                 self._diagnosed.add(address)
 
-    async def close_channels(self) -> None:
+    async def close(self) -> None:
         """Close all channels."""
         self._closed = True
         for channel in self._channels.values():
@@ -341,9 +344,12 @@ class ClusterView:
 def addresses_and_config(
     bootstrap: BootstrapOrConfig, *, is_real: bool = True
 ) -> tuple[list[str], ClientConfig | None]:
-    """Return where and how a client connects. is_real: False for simulated nodes, which need no configuration.
+    """Return where and how a client connects.
 
     Raises ClientConfigError.
+
+    Args:
+        is_real: False for simulated nodes, which need no configuration.
     """
     config = None
     if isinstance(bootstrap, ClientConfig):
@@ -363,7 +369,11 @@ def _listed(bootstrap: str | Sequence[str]) -> list[str]:
 
 
 def _no_broker(refusals: Sequence[str], silent: Mapping[str, Sequence[str]]) -> NoBrokerError:
-    """Return the error for a request that no node has served. silent: addresses by the reason."""
+    """Return the error for a request that no node has served.
+
+    Args:
+        silent: Addresses by the reason.
+    """
     causes = "; ".join(f"{', '.join(addresses)}: {reason}" for reason, addresses in silent.items())
     if refusals:
         absent = f"; no response from {causes}" if silent else ""

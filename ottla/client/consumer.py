@@ -221,13 +221,13 @@ class Consumer(ConsumerPositions):
             if self._group is not None:
                 # The listener may take longer than max_poll_interval_ms.
                 self._polling(True, asyncio.get_running_loop().time())
-                await self._group.close_session(commit=commit)
+                await self._group.close(commit=commit)
         finally:
             self._closed = True
             if self._group is not None:
                 self._blocked_heartbeats.stop()
             await self._background.stop()
-            await self._view.close_channels()
+            await self._view.close()
 
     async def __aenter__(self) -> Self:
         return await self.start()

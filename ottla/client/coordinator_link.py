@@ -165,7 +165,8 @@ class CoordinatorLink:
     async def watch_member(self, member_id: str, called: Callable[[], None]) -> None:
         """Keep a call open to the coordinator that answered last, until the call ends.
 
-        called: runs when the coordinator requests a heartbeat.
+        Args:
+            called: Runs when the coordinator requests a heartbeat.
         """
         address = self._address
         if address is None:

@@ -127,7 +127,7 @@ class GroupSession:
         self._subscribed, self._pattern = False, None
         self.membership.state.subscribe(())
 
-    async def close_session(self, *, commit: bool) -> None:
+    async def close(self, *, commit: bool) -> None:
         """Leave the group. Without `commit`, the next member reads the records of the last poll again."""
         await self._leave_group(commit=commit)
 

@@ -21,7 +21,11 @@ PENDING_MS = 5000
 
 
 async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
-    """Return the state of a group. now_ms: since the epoch. Raises BrokerError GROUP_ID_NOT_FOUND, NoBrokerError."""
+    """Return the state of a group. Raises BrokerError GROUP_ID_NOT_FOUND, NoBrokerError.
+
+    Args:
+        now_ms: Since the epoch.
+    """
     described = await admin.describe_group(group_id)
     members = tuple(_member(described, member) for member in described.members)
     committed = await admin.group_offsets(group_id)

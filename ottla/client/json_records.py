@@ -38,9 +38,12 @@ def encode(record: ConsumerRecord) -> bytes:
 
 
 def decode(line: bytes | str, topic: str | None = None) -> JsonRecord:
-    """Decode a line. topic: the target topic; None: the line's own. Offsets are ignored.
+    """Decode a line.
 
     A value may be any JSON; anything but a string is sent as JSON. Raises ClientError for an invalid line.
+
+    Args:
+        topic: The target topic; None: the line's own. Offsets are ignored.
     """
     try:
         decoded = msgspec.json.decode(line, type=_JsonLine)

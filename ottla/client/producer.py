@@ -155,7 +155,7 @@ class Producer(RecordAccumulator):
             await self._background.stop()
             # Otherwise tasks that await them would wait forever.
             self._abandon(ClosedError("this producer was stopped before the record was acknowledged"))
-            await self._view.close_channels()
+            await self._view.close()
 
     async def __aenter__(self) -> Self:
         return await self.start()

@@ -107,8 +107,13 @@ class RecordAccumulator:
         timestamp_ms: int | None,
         due: DeliveryTime | None,
     ) -> Delivery:
-        """Queue a record without waiting. The caller has already waited for the topic (`partitions_for`) and for buffer
-        space. size: from `checked_size`. Raises the same errors as `send`.
+        """Queue a record without waiting.
+
+        The caller has already waited for the topic (`partitions_for`) and for buffer space. Raises the same errors as
+        `send`.
+
+        Args:
+            size: From `checked_size`.
         """
         self._check_open()
         self.check_fits(topic, partition, size)

@@ -85,7 +85,11 @@ def damage_in(responses: Sequence[pb.DescribeLogDirsResponse], silent: list[int]
 
 
 async def find_damage(admin: Admin, wait_s: float = 0.0) -> DamageSurvey:
-    """Ask every node. wait_s: how long to wait for damage that is being repaired."""
+    """Ask every node.
+
+    Args:
+        wait_s: How long to wait for damage that is being repaired.
+    """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + wait_s
     while True:
@@ -101,9 +105,11 @@ async def scrub_cluster(
 ) -> dict[int, pb.ScrubResponse]:
     """Make all serving nodes read their logs, and wait until they have. Returns their last responses by node id.
 
-    A node that does not respond at the start is missing in the result.
-    The nodes repair what they find; `find_damage` shows what is left. on_progress: gets the bytes read and an estimate
-    of the total. Raises BrokerError, and NoBrokerError if a node stops responding.
+    A node that does not respond at the start is missing in the result. The nodes repair what they find; `find_damage`
+    shows what is left. Raises BrokerError, and NoBrokerError if a node stops responding.
+
+    Args:
+        on_progress: Gets the bytes read and an estimate of the total.
     """
     loop = asyncio.get_running_loop()
     progress: dict[int, pb.ScrubResponse] = {}

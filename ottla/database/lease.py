@@ -24,7 +24,11 @@ class Lease:
         self._seen_s = 0.0
 
     def take(self, connection: Connection, now_s: float) -> bool:
-        """Acquire or renew the lease. Returns whether it is held. now_s: from a monotonic clock."""
+        """Acquire or renew the lease. Returns whether it is held.
+
+        Args:
+            now_s: From a monotonic clock.
+        """
         this_lease = leases.c.name == self._name
         row = connection.execute(select(leases.c.owner, leases.c.beat).where(this_lease)).first()
         if row is None:

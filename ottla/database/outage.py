@@ -18,10 +18,13 @@ OUTAGE_ERRORS = (SQLAlchemyError, OSError, OttlaError, grpc.RpcError)
 
 
 async def repeat_until_cancelled(what: str, work: Callable[[], Awaitable[None]]) -> None:
-    """Repeat some work, after any error with a delay. what: what is impossible after an error, for the log.
+    """Repeat some work, after any error with a delay.
 
     The type of an error does not tell an outage from a bug, because SQLAlchemy does not wrap all errors of its drivers.
     So no error ends the work, and an unusual one is logged with its traceback.
+
+    Args:
+        what: What is impossible after an error, for the log.
     """
     loop, outage, traced_s = asyncio.get_running_loop(), Outage(what), float("-inf")
     while True:

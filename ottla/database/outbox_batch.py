@@ -34,7 +34,9 @@ class OutboxBatch:
     """Sends rows of one topic, none before an earlier one of its key. A row that is neither sent nor refused waits."""
 
     def __init__(self, producer: Producer, closed: "ClosedTopics") -> None:
-        """producer: its batches are large enough for all rows, so rows for the same partition arrive together."""
+        """The producer's batches must be large enough for all rows, so that the rows for a partition arrive
+        together.
+        """
         self._producer = producer
         self._closed = closed
         self.sent: list[int] = []

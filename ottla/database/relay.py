@@ -90,10 +90,12 @@ class Relay:
                     await self._database.run(self._lease.release)
 
     async def _renew_lease(self, renewed_s: float) -> None:
-        """Renew the lease. Returns when another process has it, and raises TimeoutError before another process could
-        take it.
+        """Renew the lease.
 
-        renewed_s: when the last successful request for it began.
+        Returns when another process has it, and raises TimeoutError before another process could take it.
+
+        Args:
+            renewed_s: When the last successful request for it began.
         """
         loop = asyncio.get_running_loop()
         while True:

@@ -29,9 +29,12 @@ Waiting = Row[Any]
 
 
 def next_rows(connection: Connection, name: str, skipped: Sequence[str]) -> Sequence[Waiting]:
-    """Return the first waiting rows of an outbox, as many as may be sent at once. skipped: topics to leave out.
+    """Return the first waiting rows of an outbox, as many as may be sent at once.
 
     Rows with lower ids that are committed late are found next time, because sent rows are deleted.
+
+    Args:
+        skipped: Topics to leave out.
     """
     ids: list[int] = []
     total = 0

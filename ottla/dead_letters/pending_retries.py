@@ -68,7 +68,7 @@ class PendingRetries:
     """Finds records that wait for a retry, and has the app retry them now or give them up."""
 
     def __init__(self, logs: Logs, group: str, topics: Mapping[str, int]) -> None:
-        """topics: all topics of the cluster, with their number of partitions."""
+        """`topics` has the number of partitions of each topic of the cluster."""
         self._logs = logs
         self._group = group
         self._partitions = [

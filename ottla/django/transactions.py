@@ -12,8 +12,13 @@ SETUP = "add 'ottla.django' to INSTALLED_APPS, and run `python manage.py migrate
 
 
 def rows_in_transaction(model: str, using: str, caller: str) -> QuerySet[Any]:
-    """Return the rows of one of Ottla's models. caller: the method, for messages. Raises DatabaseError outside of a
-    transaction, where a row would be committed separately from the effect that it belongs to.
+    """Return the rows of one of Ottla's models.
+
+    Raises DatabaseError outside of a transaction, where a row would be committed separately from the effect that it
+    belongs to.
+
+    Args:
+        caller: The method, for messages.
     """
     if not apps.is_installed("ottla.django"):
         raise DatabaseError(f"{caller} needs its table: {SETUP}")

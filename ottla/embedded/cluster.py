@@ -157,7 +157,7 @@ class Embedded:
             self._clients = None
         if self._nodes is not None:
             embedded_addresses.difference_update(_addresses(self._nodes))
-            await self._nodes.close_nodes()
+            await self._nodes.close()
         if self._temporary is not None:
             self._temporary.cleanup()
 

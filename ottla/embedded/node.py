@@ -27,7 +27,11 @@ class EmbeddedNode:
     def __init__(
         self, node_id: int, address: Address, settings: Sequence[str], machine: EmbeddedPlatform, journal: Journal
     ) -> None:
-        """settings: key=value, like `--set` of `ottla server`. Raises ConfigurationError."""
+        """Raises ConfigurationError.
+
+        Args:
+            settings: Key=value, like `--set` of `ottla server`.
+        """
         self.node_id = node_id
         self.address = address
         self.machine = machine

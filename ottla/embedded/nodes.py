@@ -44,10 +44,12 @@ class EmbeddedNodes(Nodes):
     def __init__(
         self, count: int, settings: Mapping[str, str], folder: Path | None, security: SecurityFiles | None = None
     ) -> None:
-        """settings: for each node, with Kafka's names. folder: None keeps all data in memory. security: where a
-        secure cluster keeps its secrets.
+        """Raises ConfigurationError, and LocalClusterError if no port is free.
 
-        Raises ConfigurationError, and LocalClusterError if no port is free.
+        Args:
+            settings: The settings of each node, with Kafka's names.
+            folder: None keeps all data in memory.
+            security: Where a secure cluster keeps its secrets.
         """
         if security is not None:
             security.create_secrets(range(1, count + 1))
@@ -162,7 +164,7 @@ class EmbeddedNodes(Nodes):
                 + "; ".join(line.text for line in self.journal.since(self.journal.written - 3))
             ) from None
 
-    async def close_nodes(self) -> None:
+    async def close(self) -> None:
         """Stop all nodes. In-memory data is lost."""
         await perform_on_all(self, "kill", self.ids)
         grpc.aio.shutdown_grpc_aio()

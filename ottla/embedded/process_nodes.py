@@ -73,7 +73,11 @@ class ProcessNodes(OutsideNodes):
     refusal = "nodes in separate processes support only kill and pause; omit `processes=True` for other faults"
 
     def __init__(self, count: int, settings: Mapping[str, str], folder: Path | None, *, secure: bool = False) -> None:
-        """folder: None uses a temporary directory. Raises LocalClusterError, ConfigurationError."""
+        """Raises LocalClusterError, ConfigurationError.
+
+        Args:
+            folder: None uses a temporary directory.
+        """
         self._temporary = TemporaryDirectory(prefix="ottla-") if folder is None else None
         home = Path(self._temporary.name) if self._temporary is not None else folder
         assert home is not None
@@ -136,7 +140,7 @@ class ProcessNodes(OutsideNodes):
         """Wait until these nodes serve clients."""
         await self._cluster.wait_serving(nodes)
 
-    async def close_nodes(self) -> None:
+    async def close(self) -> None:
         """Stop all nodes."""
         await perform_on_all(self, "kill", self.ids)
         if self._temporary is not None:
@@ -144,7 +148,11 @@ class ProcessNodes(OutsideNodes):
 
 
 def newest_state(known: Mapping[int, GetMetadataResponse]) -> ClusterState:
-    """Return the cluster's state from the newest metadata of several nodes. known: their answers by node id."""
+    """Return the cluster's state from the newest metadata of several nodes.
+
+    Args:
+        known: Their answers by node id.
+    """
     if not known:
         return ClusterState(-1, {})
     # Of nodes with the same offset, prefer one with a lease: others may still name the previous controller.

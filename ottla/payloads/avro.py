@@ -28,7 +28,11 @@ class AvroSchema(Schema):
     """An Avro schema. Objects are filled by field names; fields with defaults may be missing."""
 
     def __init__(self, text: str, others: Mapping[str, str] | None = None) -> None:
-        """others: the texts of the referenced schemas, by the names of their types. Raises PayloadError."""
+        """Raises PayloadError.
+
+        Args:
+            others: The texts of the referenced schemas, by the names of their types.
+        """
         try:
             self._parsed = load_schema("", repo=_Repository({"": text, **(others or {})}))
             self._bounded = fastavro.parse_schema(_Levels(self._parsed).bounded())
@@ -76,7 +80,7 @@ class _Levels:
     """
 
     def __init__(self, parsed: Any) -> None:
-        """parsed: the parsed schema, with each type defined where it is first named."""
+        """The parsed schema must define each type where it first names it."""
         self._parsed = parsed
         self._types: dict[str, dict[str, Any]] = {}
         self._is_recursive = False

@@ -90,8 +90,10 @@ class ProtobufEncoder(FramingEncoder):
         return await self._with_references(self._file, {})
 
     async def _with_references(self, file: FileDescriptor, known: dict[str, Reference]) -> SchemaText:
-        """Register the imported files, and return the schema with references to them. known: those registered so far,
-        by name.
+        """Register the imported files, and return the schema with references to them.
+
+        Args:
+            known: Those registered so far, by name.
         """
         for imported in file.dependencies:
             if imported.name not in known and not imported.name.startswith(KNOWN_FILES):

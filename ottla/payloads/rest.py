@@ -42,10 +42,11 @@ class Rest:
     """Sends single requests. Connections are not reused, because a program fetches each schema once."""
 
     def __init__(self, url: str, auth: tuple[str, str] | None, tls: ssl.SSLContext | None, timeout_s: float) -> None:
-        """auth: username and password, which may also be in the url. timeout_s: the limit for a response, including
-        retries.
+        """Raises SchemaRegistryError for an invalid url.
 
-        Raises SchemaRegistryError for an invalid url.
+        Args:
+            auth: Username and password, which may also be in the url.
+            timeout_s: The limit for a response, including retries.
         """
         self.url, in_url = _split_credentials(url)
         self._auth = auth or in_url

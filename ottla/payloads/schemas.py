@@ -24,8 +24,10 @@ class Schema(ABC):
 
     @abstractmethod
     def read(self, payload: bytes, target: Target) -> Any:
-        """Convert data to the target type. payload: the value after the schema's id. Raises the errors of
-        the target.
+        """Convert data to the target type. Raises the errors of the target.
+
+        Args:
+            payload: The value after the schema's id.
         """
 
 
@@ -41,7 +43,7 @@ class ProtobufSchema(Schema):
     """A .proto file with one or more messages. It is only used to determine which message a value contains."""
 
     def __init__(self, text: str) -> None:
-        """text: the file's descriptor in base64. Without it (some registries only have the file itself), messages are
+        """`text` is the file's descriptor in base64. Some registries only have the file itself; then messages are
         not distinguished.
         """
         self._names: dict[bytes, str] = {}

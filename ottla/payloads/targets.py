@@ -31,7 +31,11 @@ class Target(ABC):
         raise PayloadError(f"the value is Avro, which cannot become {self.name}")
 
     def from_protobuf(self, message: bytes, name: str | None) -> Any:  # noqa: ARG002
-        """Convert an encoded message. name: the message's name in its .proto file, if known."""
+        """Convert an encoded message.
+
+        Args:
+            name: The message's name in its .proto file, if known.
+        """
         raise PayloadError(
             f"the value is a protobuf message, which cannot become {self.name}; annotate the parameter with the class "
             "that protoc generates"

@@ -62,7 +62,11 @@ class RefusedWrites:
         return bool(self._actions)
 
     def add(self, key: Hashable, action: RetryAction) -> None:
-        """Keep a write. key: that of its record, or a unique value for a record without one."""
+        """Keep a write.
+
+        Args:
+            key: The key of its record, or a unique value for a record without one.
+        """
         self._actions[key].append(action)
 
     def take(self) -> list[RetryAction]:
@@ -94,7 +98,7 @@ class ActionWriter:
         lines: RecordLogLines,
         changed: asyncio.Event,
     ) -> None:
-        """changed: set when the engine may have a new call for a handler."""
+        """The writer sets `changed` when the engine may have a new call for a handler."""
         self._source, self._topic_id, self._engine, self._buffered, self._health = partition
         self._retry_log = retry_log
         self._dead_letters = dead_letters
@@ -313,7 +317,11 @@ class ActionWriter:
 
 
 def _reason(last: str, *, follows: bool, unwanted: bool) -> FailureReason:
-    """Return why a record is given up that has not just failed. last: its last failure."""
+    """Return why a record is given up that has not just failed.
+
+    Args:
+        last: Its last failure.
+    """
     if unwanted:
         return FailureReason(message=f"given up by a user; its last failure: {last or 'none'}")
     return FOLLOWED if follows else NEVER_RETURNED

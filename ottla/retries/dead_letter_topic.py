@@ -34,7 +34,11 @@ class SourcePartition(NamedTuple):
         return f"{self.topic}-{self.partition}"
 
     def origin(self, record: Record, topic_id: str) -> RecordOrigin:
-        """Return the position of a record of this partition. topic_id: "" if unknown."""
+        """Return the position of a record of this partition.
+
+        Args:
+            topic_id: "" if unknown.
+        """
         return RecordOrigin(self.topic, self.partition, record.offset, record.timestamp_ms, self.group, topic_id)
 
 
@@ -49,8 +53,10 @@ class DeadLetterTopic:
     async def send_to_dead_letters(
         self, source: SourcePartition, record: Record, reason: FailureReason, topic_id: str
     ) -> Awaitable[int]:
-        """Begin to write a dead letter. The result is its number, once all in-sync replicas have it. topic_id: that of
-        the source, "" if unknown.
+        """Begin to write a dead letter. The result is its number, once all in-sync replicas have it.
+
+        Args:
+            topic_id: The id of the source topic, "" if unknown.
         """
         headers = dead_letter_headers(record.headers, source.origin(record, topic_id), reason)
         return await self._logs.send(self.topic, 0, NewRecord(record.key, record.value, headers))

@@ -104,7 +104,12 @@ class Dispatcher:
         self._calls: PartitionCalls | None = None
 
     async def claim(self, position: tuple[int, str], member: str, topic_id: str) -> None:
-        """Take the partition over. position: what the group has committed. member: a unique name."""
+        """Take the partition over.
+
+        Args:
+            position: What the group has committed.
+            member: A unique name.
+        """
         self.topic_id = topic_id
         try:
             retry_state = await self._retry_log.claim(position[0], member, topic_id)
@@ -304,7 +309,11 @@ class Dispatcher:
         self._signal_change()
 
     def abandoned(self, offset: int, *, alone: bool) -> None:
-        """Report that a record's consumer ended without a result for it. alone: the consumer had no other record."""
+        """Report that a record's consumer ended without a result for it.
+
+        Args:
+            alone: The consumer had no other record.
+        """
         if self._engine.abandoned(offset, self._clock.now_ms(), alone=alone):
             self._writer.reasons[offset] = BROKEN_OFF
         self._signal_change()

@@ -53,7 +53,7 @@ class Outage:
     """Logs an outage at intervals, and increases the delay after each failed attempt up to a limit."""
 
     def __init__(self, what: str) -> None:
-        """what: what is impossible during the outage; it begins the log message."""
+        """`what` names what is impossible during the outage, and begins the log message."""
         self._what = what
         self._pause_s = INITIAL_BACKOFF_S
         self._failed_s = self._logged_s = float("-inf")
@@ -78,7 +78,8 @@ async def through_outages(
 ) -> None:
     """Do some work, again after each outage until it succeeds or `stopping` is set. Raises all other errors.
 
-    what: what is impossible during the outage, for the log.
+    Args:
+        what: What is impossible during the outage, for the log.
     """
     outage, stopping = Outage(what), stopping or asyncio.Event()
     while not stopping.is_set():

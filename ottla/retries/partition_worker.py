@@ -89,7 +89,7 @@ class PartitionWorker:
         clock: DueClock,
         drain_s: float = DRAIN_S,
     ) -> None:
-        """drain_s: how long running handlers may take to finish when they have to stop."""
+        """Handlers that have to stop may take `drain_s` to finish."""
         self.source = source
         self._settings = settings
         self._owner = owner
@@ -169,8 +169,12 @@ class PartitionWorker:
         self._committed = position
 
     async def run(self, on_error: Callable[[BaseException], None] | None = None) -> None:
-        """Work until `leave` is called. After an error of the cluster the partition is claimed again. Running handlers
-        finish first. on_error: gets each such error.
+        """Work until `leave` is called.
+
+        After an error of the cluster the partition is claimed again. Running handlers finish first.
+
+        Args:
+            on_error: Gets each such error.
         """
         loop, outage = asyncio.get_running_loop(), Outage(f"{self.source} cannot be processed")
         while not self._leaving.is_set():
@@ -192,7 +196,8 @@ class PartitionWorker:
     async def leave(self, max_wait_s: float | None = None) -> bool:
         """Let the running handlers finish, and commit the position. Returns whether it was committed.
 
-        max_wait_s: 0 if the partition is lost, so that no handler may continue. This also ends an earlier call.
+        Args:
+            max_wait_s: 0 if the partition is lost, so that no handler may continue. This also ends an earlier call.
         """
         self._leaving.set()
         dispatcher = self.dispatcher or self._former

@@ -14,7 +14,7 @@ class RecordLogLines:
     """Writes the first lines of each minute, then how many were left out."""
 
     def __init__(self, about: object, clock: DueClock, *, in_app: bool) -> None:
-        """about: the prefix of each line. in_app: this is not a node, whose clients must not fill its log."""
+        """Each line begins with `about`. `in_app` is False on a node, whose clients must not fill its log."""
         self._in_app = in_app
         self._about = about
         self._clock = clock
@@ -39,7 +39,11 @@ class RecordLogLines:
             self.write(logging.ERROR, text, offset, attempts, reason)
 
     def report_omitted(self, *, is_last: bool) -> None:
-        """Write how many lines were left out, if their minute is over. is_last: do not wait for that."""
+        """Write how many lines were left out, if their minute is over.
+
+        Args:
+            is_last: Do not wait for that.
+        """
         if is_last or self._clock.now_ms() - self._began_ms >= EVERY_MS:
             if self._written > LINES_MAX:
                 log.warning("%s: %d more such lines were left out", self._about, self._written - LINES_MAX)

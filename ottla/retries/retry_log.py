@@ -42,7 +42,10 @@ class RetryLog:
     async def claim(self, committed: int, member: str, source: str) -> RetryLogState:
         """Take the partition over, and read what earlier owners have written.
 
-        committed: the group's offset. member: a unique name. source: the topic's id.
+        Args:
+            committed: The group's offset.
+            member: A unique name.
+            source: The topic's id.
         """
         self._member, self._source = member, source
         await self._new_claim(committed)
@@ -54,7 +57,8 @@ class RetryLog:
     async def reset(self, retry_state: RetryLogState, replayed: Sequence[int]) -> None:
         """Write that the group was reset, and update the state from `claim`. Raises FencedError.
 
-        replayed: the offsets of the waiting records that the group will read again.
+        Args:
+            replayed: The offsets of the waiting records that the group will read again.
         """
         sent = await self.send(RetryLogRecord(RetryRecordType.RESET), value=msgspec.json.encode(replayed))
         await self._read_into(retry_state, await sent)
@@ -93,7 +97,11 @@ class RetryLog:
         key: bytes | None = None,
         value: bytes | None = None,
     ) -> Awaitable[int]:
-        """Begin to append under our claim. record: its key, value and headers are copied."""
+        """Begin to append under our claim.
+
+        Args:
+            record: Its key, value and headers are copied.
+        """
         self.length += 1
         headers = mark._replace(claim=self._claimed_at, how=mark.how or self._member).headers()
         new = NewRecord(key, value, headers)

@@ -20,7 +20,7 @@ class _OpenApp:
     """The base of blocking and async tests."""
 
     def __init__(self, app: App, cluster: MemoryCluster | None = None) -> None:
-        """cluster: None before the app is started."""
+        """The cluster is None before the app is started."""
         self._app = app
         self._apps = running_apps()
         self._cluster = cluster or MemoryCluster()

@@ -61,7 +61,7 @@ class Clusters:
     """Starts clusters on first use, and stops them at the end of the session."""
 
     def __init__(self, usual: ClusterOptions, bootstrap: str) -> None:
-        """bootstrap: of an external cluster that all tests use; "" for embedded nodes."""
+        """All tests use the external cluster at `bootstrap`, or embedded nodes if it is ""."""
         self._usual = usual
         self._bootstrap = bootstrap
         self._shared: tuple[Embedded, Cluster] | None = None

@@ -33,7 +33,7 @@ class MemoryChannels:
     """Implements BrokerChannels for the clients of this process, in all threads and event loops."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        """loop: that of the cluster."""
+        """`loop` is the event loop of the cluster."""
         self._loop = loop
         self.cluster = MemoryCluster()
         """The present cluster. A client that was created in one test can be used in the next."""

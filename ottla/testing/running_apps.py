@@ -132,7 +132,8 @@ class RunningApps:
     async def _run_until(self, ends_ms: int, *, settles: bool = False) -> int:
         """Run everything that is due until then. Returns when the next task is due.
 
-        settles: return as soon as there are only scheduled functions to wait for.
+        Args:
+            settles: Return as soon as there are only scheduled functions to wait for.
         """
         clock = self.cluster.clock
         while True:

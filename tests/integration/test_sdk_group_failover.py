@@ -166,5 +166,5 @@ async def test_a_member_that_dies_after_a_failover_is_replaced_long_before_its_s
             await victim.committed([(topic, 0)])
             # Act like a killed process: close all connections without leaving the group.
             await victim._background.stop()
-            await victim._view.close_channels()
+            await victim._view.close()
             await until(lambda: len(member.partitions) == 2, "the other is replaced")

@@ -313,7 +313,7 @@ async def test_a_node_that_is_cut_off_lets_a_publisher_try_another_one() -> None
         async with asyncio.timeout(2.5):
             with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
                 await stub.Publish(request, timeout=30)
-        await view.close_channels()
+        await view.close()
 
 
 async def test_groups_are_listed_and_logs_scrubbed_without_a_node_that_does_not_respond(

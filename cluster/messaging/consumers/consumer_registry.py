@@ -135,7 +135,7 @@ class ConsumerRegistry:
         """Return whether a consumer runs here and has not left its group."""
         return member_id in self._consumers
 
-    async def close_consumers(self, max_wait_s: float) -> None:
+    async def close(self, max_wait_s: float) -> None:
         """Make all consumers leave their groups; each has `max_wait_s` to acknowledge its outstanding records.
 
         New consumers are refused meanwhile. Otherwise a client that keeps pulling would prevent this node from

@@ -122,7 +122,10 @@ class PulledGroup:
     def return_unprocessed(self, pull_id: str, ack_ids: Iterable[str] = ()) -> None:
         """Return the records of a disconnected client to the group, and end the client's wait.
 
-        ack_ids: records of an answer that did not reach the client. Raises InvalidRequestError.
+        Raises InvalidRequestError.
+
+        Args:
+            ack_ids: Records of an answer that did not reach the client.
         """
         limit = self._timeouts.pop(pull_id, None)
         if limit is not None and not limit.expired():

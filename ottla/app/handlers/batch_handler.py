@@ -53,8 +53,13 @@ class BatchHandler:
                 self._payloads, self._decoder = name, decoder(self.name, name, inner[0], schemas)
 
     async def call(self, messages: Sequence[Message], wrap: Callable[[Inner], Inner]) -> Sequence[BaseException | None]:
-        """Call the function. Returns the error of each record, or nothing if all have succeeded. Records that cannot be
-        decoded are excluded from the call. wrap: adds the middleware.
+        """Call the function.
+
+        Returns the error of each record, or nothing if all have succeeded. Records that cannot be decoded are excluded
+        from the call.
+
+        Args:
+            wrap: Adds the middleware.
         """
         undecodable: dict[int, BaseException] = {}
 
@@ -79,7 +84,11 @@ class BatchHandler:
         return [undecodable[place] if place in undecodable else next(others, None) for place in range(len(messages))]
 
     async def _call(self, messages: Sequence[Message], undecodable: dict[int, BaseException]) -> None:
-        """Call the function with all messages that can be decoded. undecodable: collects the errors of the others."""
+        """Call the function with all messages that can be decoded.
+
+        Args:
+            undecodable: Collects the errors of the others.
+        """
         payloads = []
         for place, message in enumerate(messages):
             try:

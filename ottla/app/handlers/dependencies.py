@@ -55,7 +55,11 @@ class _Step(NamedTuple):
     arguments: Sequence[tuple[str, Any]]
 
     async def make(self, values: Mapping[Any, Any], ends: AsyncExitStack) -> Any:
-        """Create the value. ends: collects the cleanup that runs after the handler."""
+        """Create the value.
+
+        Args:
+            ends: Collects the cleanup that runs after the handler.
+        """
         arguments = {name: values[key] for name, key in self.arguments}
         match self.kind:
             case _Kind.ASYNC:
@@ -82,9 +86,12 @@ class Dependencies:
     """
 
     def __init__(self, declared: Sequence[tuple[str, Any, bool]], provided: Collection[type]) -> None:
-        """wanted: the result of `parameters`. provided: types whose values the caller supplies to factories.
+        """wanted: the result of `parameters`.
 
         Raises AppError with the name of a factory's parameter that nothing provides.
+
+        Args:
+            provided: Types whose values the caller supplies to factories.
         """
         self._provided = provided
         self._steps: dict[Any, _Step] = {}
@@ -114,7 +121,11 @@ class Dependencies:
             raise failure
 
     def _plan(self, factory: Callable[..., Any], within: tuple[Any, ...]) -> Any:
-        """Schedule a factory after its dependencies. within: the factories that depend on it."""
+        """Schedule a factory after its dependencies.
+
+        Args:
+            within: The factories that depend on it.
+        """
         name = getattr(factory, "__qualname__", repr(factory))
         if factory in within:
             raise AppError(f"{name} depends on itself")

@@ -15,7 +15,12 @@ class AppError(OttlaError):
 
 
 def check_option(what: str, value: object, solution: str, *, is_valid: bool) -> None:
-    """Raise AppError for an invalid option. what: its name. solution: the valid values."""
+    """Raise AppError for an invalid option.
+
+    Args:
+        what: The name in the error message.
+        solution: The valid values.
+    """
     if not is_valid:
         raise AppError(f"{what}={value!r} is invalid: use {solution}")
 

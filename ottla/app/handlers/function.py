@@ -26,8 +26,11 @@ class Function:
     def __init__(
         self, function: Callable[..., Any], provided: Collection[type], timeout_s: float | None = None
     ) -> None:
-        """provided: types whose values `call` gets, for dependencies. timeout_s: the limit for a call. Raises AppError
-        with the name of an invalid parameter.
+        """Raises AppError with the name of an invalid parameter.
+
+        Args:
+            provided: Types whose values `call` gets, for dependencies.
+            timeout_s: The limit for a call.
         """
         self._timeout_s = timeout_s
         self._function = function
@@ -50,7 +53,8 @@ class Function:
     ) -> Awaitable[Any]:
         """Call the function and return its result, or None if it raises Drop. A plain function runs in a thread.
 
-        dropped: gets the Drop before the dependencies end.
+        Args:
+            dropped: Gets the Drop before the dependencies end.
         """
         work = self._call(given, provided, dropped) if self._dependencies.names else self._result(given, dropped)
         if call_scopes.in_task is not None and (self._is_async or self._dependencies.names):
@@ -98,7 +102,8 @@ class HandlerTimeoutError(OttlaError, TimeoutError):
 async def limited(name: str, work: Awaitable[Any], limit_s: float, *, in_thread: bool) -> Any:
     """Return the result of a handler's call. A coroutine is cancelled after `limit_s`, and HandlerTimeoutError raised.
 
-    in_thread: the handler runs in a thread, which cannot be cancelled. Then a warning is logged, and it may finish.
+    Args:
+        in_thread: The handler runs in a thread, which cannot be cancelled. Then a warning is logged, and it may finish.
     """
     if in_thread:
         report = asyncio.get_running_loop().call_later(

@@ -20,7 +20,11 @@ class Handler:
     """
 
     def __init__(self, function: Function, schemas: Schemas | None, *, manual: bool) -> None:
-        """manual: the handler settles an Acknowledgment. Raises AppError with the name of an unsupported parameter."""
+        """Raises AppError with the name of an unsupported parameter.
+
+        Args:
+            manual: The handler settles an Acknowledgment.
+        """
         self._function = function
         self.name = function.name
         self._manual = manual

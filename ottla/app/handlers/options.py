@@ -15,7 +15,12 @@ DRAIN_MAX_S = 24 * 86_400
 
 
 def check_type(what: str, value: object, expected: type | UnionType, solution: str) -> None:
-    """Raise AppError if an option has another type. what: its name. solution: the valid values."""
+    """Raise AppError if an option has another type.
+
+    Args:
+        what: The name in the error message.
+        solution: The valid values.
+    """
     check_option(what, value, solution, is_valid=isinstance(value, expected))
 
 

@@ -26,8 +26,8 @@ class BlockedLoop:
     """Watches the event loop of an app between `start` and `stop`."""
 
     def __init__(self, group: str, process: OwnProcess | None, every_s: float = 1.0) -> None:
-        """process: ends after BLOCKED_MAX_S, so that its supervisor starts a new one. None for an app
-        within another program. every_s: the shortest block that is reported.
+        """Blocks of at least `every_s` are reported. After BLOCKED_MAX_S, `process` ends, so that its supervisor
+        starts a new one; it is None for an app within another program.
         """
         self._group = group
         self._process = process

@@ -32,7 +32,11 @@ class FailureLog:
     def failed(
         self, message: Message, error: BaseException, reason: FailureReason, next_ms: int | None, *, is_outage: bool
     ) -> None:
-        """Log a failed attempt. next_ms: when the next one is due, None if the record is given up."""
+        """Log a failed attempt.
+
+        Args:
+            next_ms: When the next one is due, None if the record is given up.
+        """
         now_ms, others = self._clock.now_ms(), 0
         if now_ms - self._began_ms >= MINUTE_MS:
             others = self._others
@@ -60,7 +64,11 @@ class FailureLog:
         log.handle(line)
 
     def report_omitted(self, *, is_last: bool) -> None:
-        """Log how many attempts were omitted, if no line has done so in the next minute. is_last: do not wait."""
+        """Log how many attempts were omitted, if no line has done so in the next minute.
+
+        Args:
+            is_last: Do not wait.
+        """
         if self._others and (is_last or self._clock.now_ms() - self._began_ms >= 2 * MINUTE_MS):
             log.warning("%s: %d other attempts have failed and were not logged", self._handler, self._others)
             self._others = 0

@@ -18,7 +18,11 @@ class LongCalls:
         """The running calls with the time of the first check that found them. Each call has a Message of its own."""
 
     def check(self, running: Iterable[tuple[str, Message]], now_s: float) -> None:
-        """Log the calls that have been running for five minutes. running: each with the name of its handler."""
+        """Log the calls that have been running for five minutes.
+
+        Args:
+            running: Each with the name of its handler.
+        """
         calls = {}
         for handler, message in running:
             _, since_s = calls[id(message)] = self._calls.get(id(message), (message, now_s))

@@ -80,7 +80,11 @@ class AppReport(msgspec.Struct):
 
 
 def summed(counts: Iterable[HandlerCounts], ended: Iterable[HandlerCounts] = ()) -> list[HandlerCounts]:
-    """Add the counts of several processes by handler. ended: those of processes that have ended."""
+    """Add the counts of several processes by handler.
+
+    Args:
+        ended: The entries of processes that have ended.
+    """
     totals: dict[tuple[str, str], HandlerCounts] = {}
     for process in counts:
         totals.setdefault((process.group, process.handler), HandlerCounts(process.group, process.handler)).add(process)

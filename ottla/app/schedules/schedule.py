@@ -33,7 +33,11 @@ class Interval(NamedTuple):
         return last + self.length
 
     def latest(self, last: datetime, now: datetime) -> datetime:
-        """Return the last due time until now. last: an earlier one."""
+        """Return the last due time until now.
+
+        Args:
+            last: An earlier one.
+        """
         return last + (now - last) // self.length * self.length
 
 

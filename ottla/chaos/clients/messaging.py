@@ -36,7 +36,7 @@ class MessagingClient:
         random.Random(self._setup.seed).shuffle(self._stubs)
 
     async def disconnect(self) -> None:
-        await self._view.close_channels()
+        await self._view.close()
 
     @asynccontextmanager
     async def _node(self) -> AsyncIterator[Any]:

@@ -51,7 +51,7 @@ class GrpcOffsetStore:
                 raise BrokerError(result.error)
 
     async def disconnect(self) -> None:
-        await self._view.close_channels()
+        await self._view.close()
 
     @contextmanager
     def _rerouting(self) -> Iterator[None]:

@@ -106,7 +106,7 @@ class MetadataRegisterClient:
                     await self._write_setting(stub, start, value)
                     await self._read_settings(stub, start)
         finally:
-            await self._view.close_channels()
+            await self._view.close()
 
     async def _write_setting(self, stub: Any, start: float, value: int) -> None:
         change = admin_pb2.ConfigChange(resource=self._topic, set={self._setting: str(FIRST_SETTING + value)})

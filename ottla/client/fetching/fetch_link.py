@@ -48,8 +48,10 @@ class FetchLink:
         self._call: Call | None = None
 
     def subscribe(self, topic: str, partition: int, offset: int, leader_epoch: int, subscription_id: int) -> None:
-        """Subscribe to a partition, or restart its subscription at another offset. subscription_id: returned with the
-        data.
+        """Subscribe to a partition, or restart its subscription at another offset.
+
+        Args:
+            subscription_id: Returned with the data.
         """
         self._subscribe[topic, partition] = pb.FetchPartition(
             topic=topic, partition=partition, offset=offset, leader_epoch=leader_epoch, subscription_id=subscription_id

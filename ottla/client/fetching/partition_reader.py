@@ -143,7 +143,11 @@ class PartitionReader:
         self._needs_subscription.set()
 
     def rewind(self, *, to_committed: bool = False) -> None:
-        """Return the uncommitted records again. to_committed: ask the group, because they may be committed by now."""
+        """Return the uncommitted records again.
+
+        Args:
+            to_committed: Ask the group, because they may be committed by now.
+        """
         former, self.uncommitted = self.uncommitted, UncommittedRecords()
         for where, offsets in former.offsets.items():
             self.seek(where, "committed" if to_committed else offsets.start)

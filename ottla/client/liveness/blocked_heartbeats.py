@@ -33,7 +33,7 @@ class BlockedHeartbeats:
     def __init__(
         self, membership: GroupMembership, link: CoordinatorLink, view: ClusterView, every_s: float = 1.0
     ) -> None:
-        """every_s: how often to check the event loop."""
+        """The event loop is checked at intervals of `every_s`."""
         self._membership = membership
         self._link = link
         self._view = view

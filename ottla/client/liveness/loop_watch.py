@@ -20,9 +20,8 @@ class LoopWatch:
     """Notifies its observer repeatedly, in a thread of its own, while an event loop is blocked."""
 
     def __init__(self, name: str, observer: LoopObserver, every_s: float = 1.0, probes: int = 1) -> None:
-        """name: of the thread. every_s: the time between two notifications, and before the first one.
-
-        probes: how often the loop is checked in that time. A block counts from the first check after it began.
+        """A thread with this name notifies at intervals of `every_s`, and checks the loop `probes` times in each. A
+        block counts from the first check after it began.
         """
         self._probe_s = every_s / probes
         self._name = name

@@ -17,8 +17,11 @@ def moves_off(
     """Return (topic, partition) -> new replicas, with the `leaving` brokers replaced by others.
 
     Unregistered brokers are replaced, too, because an assignment must not name them; if no broker can take their place,
-    they are only removed. racks: of the live brokers, "" for none. everything: all replicas of the cluster, for
-    balancing. Raises TooFewBrokersError.
+    they are only removed. Raises TooFewBrokersError.
+
+    Args:
+        racks: The racks of the live brokers, "" for none.
+        everything: All replicas of the cluster, for balancing.
     """
     staying = {broker: rack for broker, rack in racks.items() if broker not in leaving}
     placement = ReplicaPlacement(staying, everything, hosts)

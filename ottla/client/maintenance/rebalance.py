@@ -27,9 +27,12 @@ class _Assignment:
 def moves_to_balance(
     partitions: Sequence[PlacedPartition], racks: Mapping[int, str], hosts: Hosts
 ) -> dict[tuple[str, int], list[int]]:
-    """Return (topic, partition) -> new replicas. racks: of all brokers, "" for none; every replica is on one of them.
+    """Return (topic, partition) -> new replicas.
 
     Replicas that share a host are separated if there are enough hosts. No other move leaves a partition in fewer racks.
+
+    Args:
+        racks: The racks of all brokers, "" for none; every replica is on one of them.
     """
     loads = defaultdict[str, Counter[int]](Counter)
     assignments = [_Assignment(partition.replicas, loads[partition.topic]) for partition in partitions]
@@ -113,7 +116,11 @@ class _ReplicaBalance:
         return moves
 
     def _uneven_pairs(self, ranking: Sequence[tuple[int, int, int]]) -> Iterator[tuple[int, int]]:
-        """Yield (source, target), the best first. ranking: (load, total, broker) in ascending order."""
+        """Yield (source, target), the best first.
+
+        Args:
+            ranking: (load, total, broker) in ascending order.
+        """
         for most, _, source in reversed(ranking):
             emptier = ranking[: bisect_left(ranking, (most - 1,))]
             if not emptier:

@@ -17,8 +17,11 @@ def moves_to_factor(
     """Return (topic, partition) -> new replicas, for partitions without `factor` replicas.
 
     Existing replicas and the preferred leader stay if their brokers are `registered`. A dead replica counts, because
-    its broker may return, and is removed first. racks: of the live brokers, "" for none. everything: all replicas of
-    the cluster, for balancing. Raises TooFewBrokersError.
+    its broker may return, and is removed first. Raises TooFewBrokersError.
+
+    Args:
+        racks: The racks of the live brokers, "" for none.
+        everything: All replicas of the cluster, for balancing.
     """
     placement = ReplicaPlacement(racks, everything, hosts)
     moves = {}

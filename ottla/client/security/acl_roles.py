@@ -53,7 +53,11 @@ def producer_acls(principal: str, topic: str, *, prefixed: bool = False) -> list
 
 
 def consumer_acls(principal: str, topic: str, group: str, *, prefixed: bool = False) -> list[pb.Acl]:
-    """Return the ACLs of Kafka's `--consumer`. prefixed: the topic and the group are prefixes."""
+    """Return the ACLs of Kafka's `--consumer`.
+
+    Args:
+        prefixed: The topic and the group are prefixes.
+    """
     return [
         *allowing_acls(principal, CONSUMING, TOPIC, topic, prefixed=prefixed),
         *allowing_acls(principal, ("read",), GROUP, group, prefixed=prefixed),
@@ -65,7 +69,9 @@ def handler_acls(
 ) -> list[pb.Acl]:
     """Return the ACLs for an `ottla.App`, and for Consume and Pull: a consumer's, and those for the group's own topics.
 
-    schedules: the names of the app's scheduled functions. prefixed: the topics are prefixes; the group never is.
+    Args:
+        schedules: The names of the app's scheduled functions.
+        prefixed: The topics are prefixes; the group never is.
     """
     acls = allowing_acls(principal, ("read",), GROUP, group)
     acls += allowing_acls(principal, ("read", "write", "create"), TOPIC, topic_names.dead_letters(group))

@@ -59,9 +59,12 @@ def claim_check_settings(settings: Mapping[str, Secret]) -> ClaimCheckSettings:
 
 
 def checked_settings(given: Mapping[str, object], folder: Path) -> dict[str, Secret]:
-    """Return the settings by their main names, with `security.protocol`. folder: for relative paths.
+    """Return the settings by their main names, with `security.protocol`.
 
     Raises ClientConfigError.
+
+    Args:
+        folder: Relative paths start here.
     """
     settings: dict[str, Secret] = {}
     for name, value in _flattened(given):

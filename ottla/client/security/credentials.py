@@ -28,9 +28,12 @@ class ClientCredentials:
     """Holds what a client needs to open connections and to log in. It never changes; a renewal replaces it."""
 
     def __init__(self, settings: Mapping[str, Secret], earlier: "ClientCredentials | None" = None) -> None:
-        """Read the files that the settings name. earlier: its certificates are reused if their files are the same.
+        """Read the files that the settings name.
 
         Raises ClientConfigError, CertificateError.
+
+        Args:
+            earlier: Its certificates are reused if their files are the same.
         """
         self.user = settings.get(keys.USER, Secret()).reveal()
         self.password = settings.get(keys.PASSWORD) or _read_secret(settings, keys.PASSWORD_FILE)

@@ -70,7 +70,7 @@ class MessageOperations:
                 raise ResourceNotFoundError(f"{missing}: {kept}")
             fetched = await fetch_batches(view, where, address.offset, 1, "read_uncommitted")
         finally:
-            await view.close_channels()
+            await view.close()
         for record in labeled_records(fetched):
             if record.offset == address.offset:
                 return record

@@ -148,7 +148,7 @@ class MessageSearchOperations:
             try:
                 yield await TopicScan.open_scan(view, request, matcher)
             finally:
-                await view.close_channels()
+                await view.close()
 
     @contextmanager
     def _count_reader(self, caller: Caller) -> Iterator[None]:

@@ -148,7 +148,11 @@ def dead_letter_headers(headers: Sequence[Header], origin: RecordOrigin, reason:
 def decision_headers(
     verdict: DeadLetterVerdict, about: Sequence[int], headers: Sequence[Header] = (), timestamp_ms: int = -1
 ) -> list[Header]:
-    """Return the headers of a decision about dead letters. headers, timestamp_ms: those of the edited record."""
+    """Return the headers of a decision about dead letters.
+
+    Args:
+        headers, timestamp_ms: The values for the edited record.
+    """
     numbers = ",".join(map(str, about)).encode()
     stamp = [] if timestamp_ms == -1 else [(TIMESTAMP, str(timestamp_ms).encode())]
     return [(DECISION, verdict.encode()), (ABOUT, numbers), *stamp, VERSION, *escape(headers)]

@@ -52,8 +52,8 @@ class RetryEngine:
         health: HandlerHealth | None = None,
         calls: PartitionCalls | None = None,
     ) -> None:
-        """health: shared by all partitions of the handler. calls: those of the process that the handlers run in. None:
-        they run elsewhere, so the end of this process does not make a record suspicious.
+        """All partitions of a handler share `health`. `calls` belongs to the process that runs the handlers. It is
+        None if they run elsewhere, so that the end of this process makes no record suspicious.
         """
         self._retry = retry
         self._attempt_limit = AttemptLimit(retry)
@@ -236,7 +236,11 @@ class RetryEngine:
             self._moves.arrive(item)
 
     def handler_chosen(self, offset: int, number: int) -> None:
-        """Note which handler a filter has chosen for a running record. number: in `HandlerHealth.by_handler`."""
+        """Note which handler a filter has chosen for a running record.
+
+        Args:
+            number: In `HandlerHealth.by_handler`.
+        """
         health = self._chosen[offset] = self._health.by_handler[number]
         if (item := self._records.get(offset)) is not None:
             item.successes_at_call = health.successes
@@ -325,8 +329,12 @@ class RetryEngine:
         return (id(self), item.offset) if item.queue.key is None else item.queue.key
 
     def await_acknowledgment(self, offset: int, *, has_memory: bool) -> int:
-        """Note that the handler has returned, and settles the record later. Returns how many such records there are if
-        nothing else can be handled before one of them is settled, else 0. has_memory: whether more may be fetched.
+        """Note that the handler has returned, and settles the record later.
+
+        Returns how many such records there are if nothing else can be handled before one of them is settled, else 0.
+
+        Args:
+            has_memory: Whether more may be fetched.
         """
         self._first.move_all()
         scheduler = self._scheduler
@@ -370,7 +378,11 @@ class RetryEngine:
         self._moves.settle(item.queue)
 
     def written(self, act: RetryAction, at: int) -> None:
-        """Note that an action was completed. at: the offset of the record in its topic."""
+        """Note that an action was completed.
+
+        Args:
+            at: The offset of the record in its topic.
+        """
         if isinstance(act, CollectDeadLetters):
             return
         item = self._records.get(act.offset)

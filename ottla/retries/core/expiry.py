@@ -12,7 +12,11 @@ DIGITS_MAX = 19
 
 
 def expiry_header(start_ms: int, ttl: Duration, what: str) -> Header:
-    """Return the header of a record that lives for `ttl`. what: the name of the parameter. Raises DurationError."""
+    """Return the header of a record that lives for `ttl`. Raises DurationError.
+
+    Args:
+        what: The name of the parameter.
+    """
     ttl_ms = delay_ms(ttl, what)
     if not ttl_ms:
         raise DurationError(f"{what}={ttl!r} is invalid: use at least 1 ms, or None for a record that never expires")

@@ -15,8 +15,8 @@ class HandlerHealth:
     """The recent outcomes of one handler, on all partitions of a process."""
 
     def __init__(self, retry: Retry, process: ProcessCalls | None = None, filtered: int = 0) -> None:
-        """process: whose partitions are woken when an outage ends. filtered: the number of the topic's handlers, if
-        filters choose among them.
+        """The partitions of `process` are woken when an outage ends. If filters choose among the topic's handlers,
+        `filtered` is their number.
         """
         self.by_handler = [HandlerHealth(retry) for _ in range(filtered)]
         """With filters, the outcomes of each handler alone decide whether its records are given up. This object then
@@ -63,7 +63,8 @@ class HandlerHealth:
     def has_succeeded_since(self, since_ms: int, successes: int) -> bool:
         """Return whether a call that began since then has succeeded. Always True with `outage_timeout="0s"`.
 
-        successes: their number at that time, which orders the events of one millisecond.
+        Args:
+            successes: Their number at that time, which orders the events of one millisecond.
         """
         return not self._detects_outages or (self._success_ms >= since_ms and self.successes > successes)
 

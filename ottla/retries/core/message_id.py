@@ -16,10 +16,13 @@ READABLE = re.compile(rb"[\w.:-]{1,64}")
 
 
 def message_id(position: RecordOrigin, headers: Sequence[Header], main_topic: str = "") -> str:
-    """Return the id of the message that was read at a position. It begins with the topic that the message was first
-    written to, so that a message which is forwarded to another topic gets another id.
+    """Return the id of the message that was read at a position.
 
-    main_topic: the topic whose retries the position's topic holds, if the reader knows that without the name.
+    It begins with the topic that the message was first written to, so that a message which is forwarded to another
+    topic gets another id.
+
+    Args:
+        main_topic: The topic whose retries the position's topic holds, if the reader knows that without the name.
     """
     position = _first_position(position, headers, main_topic)
     outbox_id = next((value for name, value in reversed(headers) if name == OUTBOX_ID), None)
@@ -36,7 +39,11 @@ def without_outbox_id(headers: Sequence[Header]) -> list[Header]:
 
 
 def original_topic(topic: str, headers: Sequence[Header], main_topic: str = "") -> str:
-    """Return the topic that a record of this topic was first written to. main_topic: as for `message_id`."""
+    """Return the topic that a record of this topic was first written to.
+
+    Args:
+        main_topic: As for `message_id`.
+    """
     return _first_position(RecordOrigin(topic, 0, 0, 0, ""), headers, main_topic).topic
 
 

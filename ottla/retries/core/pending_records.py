@@ -26,7 +26,11 @@ class PendingRecords:
         return self._items.get(offset)
 
     def queue(self, name: bytes | int) -> KeyQueue:
-        """Return the queue of a key, or a new one. name: as in `KeyQueue`."""
+        """Return the queue of a key, or a new one.
+
+        Args:
+            name: As in `KeyQueue`.
+        """
         queue = self._queues.get(name)
         if queue is None:
             queue = self._queues[name] = KeyQueue(name)

@@ -30,7 +30,11 @@ class PendingWrites:
         self.actions.append(StoreForRetry(item.offset, item.tries))
 
     def begin_attempt(self, item: PendingRecord, tries: Attempts) -> None:
-        """Write an attempt before its handler is called. tries: as they are if the process ends."""
+        """Write an attempt before its handler is called.
+
+        Args:
+            tries: As they are if the process ends.
+        """
         item.stored = tries
         self.actions.append(StoreAttempt(item.offset, item.dead_letter, tries, begins=True))
 
@@ -45,7 +49,11 @@ class PendingWrites:
         self.actions.append(ResolveRetry(item.offset, item.dead_letter, how, item.queue.key))
 
     def send_to_dead_letters(self, item: PendingRecord, *, follows: bool) -> None:
-        """Copy a record to the dead letters. follows: as in `SendToDeadLetters`."""
+        """Copy a record to the dead letters.
+
+        Args:
+            follows: As in `SendToDeadLetters`.
+        """
         item.leaves = True
         self.actions.append(SendToDeadLetters(item.offset, item.tries, item.place, follows, item.unwanted))
 

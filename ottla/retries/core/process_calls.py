@@ -25,7 +25,11 @@ class ProcessCalls:
         """The partition that tries a record alone, or waits until it can."""
 
     def join(self, changed: Wakeable | None = None) -> "PartitionCalls":
-        """Add a partition. changed: set when it may begin more calls."""
+        """Add a partition.
+
+        Args:
+            changed: Set when it may begin more calls.
+        """
         joined = PartitionCalls(self, changed)
         self.partitions.append(joined)
         return joined

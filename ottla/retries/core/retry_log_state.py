@@ -60,8 +60,10 @@ class RetryLogState:
         self._last_of: dict[bytes, int] = {}
 
     def read(self, at: int, key: bytes | None, mark: RetryLogRecord, value: bytes | None = None) -> None:
-        """Apply the next record. at: its offset. Records that a member wrote after it had lost the partition are
-        ignored.
+        """Apply the next record.
+
+        Args:
+            at: The offset of the record. Records that a member wrote after it had lost the partition are ignored.
         """
         if mark.kind is RetryRecordType.CLAIM:
             in_vain = mark.offset == self._claimed_at
@@ -122,7 +124,11 @@ class RetryLogState:
         self.left_source(mark.offset, key, mark.dead_letter)
 
     def left_source(self, offset: int, key: bytes | None, dead_letter: int) -> None:
-        """Note that the group need not read a record of the source again. dead_letter: as in `RetryLogRecord`."""
+        """Note that the group need not read a record of the source again.
+
+        Args:
+            dead_letter: As in `RetryLogRecord`.
+        """
         self._stored_for_retry.add(offset)
         self.last_offset = max(self.last_offset, offset)
         # A redriven record says nothing about earlier ones of its key: a replay may not have reached them yet.

@@ -13,7 +13,7 @@ class SourceProgress:
     """Counts the records that were fetched from the source, and decides which offset may be committed."""
 
     def __init__(self, committed: int, metadata: str) -> None:
-        """committed, metadata: the last commit, as `position` returned it."""
+        """`committed` and `metadata` are the last commit, as `position` returned it."""
         before = decode(committed, metadata)
         self._finished = FinishedOffsets(committed, before)
         self._known_to = before[-1].end if before else committed

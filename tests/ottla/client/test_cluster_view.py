@@ -30,7 +30,7 @@ def asked(*stale: bool) -> tuple[int, int]:
             return pb.GetMetadataResponse(controller_id=node_id, stale=is_stale)
 
         reply = await view.call(answer)
-        await view.close_channels()
+        await view.close()
         return reply.controller_id, count
 
     return asyncio.run(ask())
@@ -55,7 +55,7 @@ async def test_the_next_node_is_asked_when_one_shuts_down_during_the_call() -> N
         return pb.GetMetadataResponse(controller_id=2)
 
     assert (await view.call(answer)).controller_id == 2
-    await view.close_channels()
+    await view.close()
 
 
 def met(bootstrap: str | None) -> list[str]:

@@ -99,7 +99,7 @@ def test_heartbeats_continue_while_the_event_loop_is_blocked(
         heartbeats.blocked(601)
         assert -1 in coordinator.epochs
         heartbeats.stop()
-        await view.close_channels()
+        await view.close()
 
     asyncio.run(work())
 

@@ -155,7 +155,7 @@ async def test_a_member_that_leaves_while_it_joins_says_so_after_it_has_joined()
         await coordinator.session.subscribe(["orders"], None)
         await coordinator.session.step(0.0)
         await asyncio.sleep(0.01)
-        leaving = asyncio.create_task(coordinator.session.close_session(commit=False))
+        leaving = asyncio.create_task(coordinator.session.close(commit=False))
         await asyncio.wait({leaving}, timeout=0.01)
         assert coordinator.asked == [0]
         coordinator.may_answer.set()

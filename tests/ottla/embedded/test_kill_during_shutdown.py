@@ -33,7 +33,7 @@ def test_a_node_restarts_after_kills_at_every_step_of_its_shutdown(tmp_path: Pat
                     lifecycle.cancel()
             await nodes.start(1)
         finally:
-            await nodes.close_nodes()
+            await nodes.close()
 
     with asyncio.Runner(loop_factory=PausableLoop) as runner:
         runner.run(run())
