@@ -63,7 +63,7 @@ class Lifecycle:
 
     async def _close(self) -> None:
         broker = self._broker
-        await broker.environment.network.close_network()
+        await broker.environment.network.close()
         await broker.replicas.save_high_watermarks()
         # After a crash, the start has dated the last records by a clock that may be wrong: the next one does it again.
         await broker.directory.close(clean=broker.directory.was_clean or broker.clock.is_compared)

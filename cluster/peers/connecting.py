@@ -13,14 +13,14 @@ async def connect(address: str) -> socket.socket:
     """
     host, _, port = address.rpartition(":")
     loop = asyncio.get_running_loop()
-    found = await loop.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
+    addresses = await loop.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
     failure: OSError = OSError(f"{host} has no address")
-    for family, kind, protocol, _, target in found:
-        opened = socket.socket(family, kind, protocol)
-        opened.setblocking(False)
-        with closing(opened) as closes:
+    for family, kind, protocol, _, target in addresses:
+        sock = socket.socket(family, kind, protocol)
+        sock.setblocking(False)
+        with closing(sock) as closes:
             try:
-                await loop.sock_connect(opened, target)
+                await loop.sock_connect(sock, target)
             except OSError as error:
                 failure = error
                 continue

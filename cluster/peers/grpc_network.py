@@ -48,13 +48,13 @@ if TYPE_CHECKING:
 log = get_logger("peers")
 
 SERVICE = "ottla.peer.v1.PeerService"
-CONNECT_S = 1.0
+CONNECT_TIMEOUT_S = 1.0
 CALLS = ""
 SETTLED = frozenset(grpc.ChannelConnectivity) - {grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING}
 TLS_FAILURE = re.compile(r"SSL routines|CERTIFICATE_VERIFY_FAILED|Hostname Verification|not in peer certificate")
 """Finds the errors of gRPC that an operator must fix, unlike those of a peer that is down."""
 
-STUCK_MS = 2000
+TCP_USER_TIMEOUT_MS = 2000
 """Both ends give up a connection if sent data is not confirmed for this long.
 
 By default, TCP's retransmission intervals double: after a network partition heals, the connection would be stalled for
@@ -69,7 +69,7 @@ A listener with TLS answers pings through its relay, so only while its event loo
 """
 
 CHANNEL_OPTIONS = [
-    ("grpc.keepalive_timeout_ms", STUCK_MS),
+    ("grpc.keepalive_timeout_ms", TCP_USER_TIMEOUT_MS),
     ("grpc.keepalive_time_ms", KEEPALIVE_MS),
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
     ("grpc.max_send_message_length", FRAME_BYTES_MAX),
@@ -85,7 +85,7 @@ CHANNEL_OPTIONS = [
     ("grpc.http2.lookahead_bytes", 4 << 20),
 ]
 SERVER_OPTIONS = [
-    ("grpc.keepalive_timeout_ms", STUCK_MS),
+    ("grpc.keepalive_timeout_ms", TCP_USER_TIMEOUT_MS),
     # Calls that wait to be accepted. Above the first number gRPC refuses some at random, above the second all.
     ("grpc.server.max_pending_requests", 20_000),
     ("grpc.server.max_pending_requests_hard_limit", 40_000),
@@ -104,10 +104,11 @@ SERVER_OPTIONS = [
 
 
 class _PeerChannel(NamedTuple):
-    """Identifies a connection to a peer. kind: CALLS, or the streams' method."""
+    """Identifies a connection to a peer."""
 
     peer: Peer
     kind: str
+    """CALLS, or the method of the streams that use the connection."""
 
 
 class GrpcPeerNetwork:
@@ -122,7 +123,7 @@ class GrpcPeerNetwork:
         *,
         advertised: str = "",
     ) -> None:
-        """listen: the address to bind. advertised: the address at which other nodes reach this node."""
+        """The node binds the address `listen`, and other nodes reach it at `advertised`."""
         self._advertised = advertised
         self._node_id = node_id
         self._listen = listen
@@ -131,7 +132,7 @@ class GrpcPeerNetwork:
         self.listener_tls = tls if tls is not None and tls.listens else None
         self._plain: set[Peer] = set()
         """The peers whose listeners did not use TLS at the last connection, while the cluster changes to TLS."""
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._channels: dict[_PeerChannel, grpc.aio.Channel] = {}
         self._server: grpc.aio.Server | None = None
         self._relay: GrpcRelay | None = None
@@ -155,20 +156,20 @@ class GrpcPeerNetwork:
         self._server = server
         await run_uncancelled(server.start())
         if self._relay is not None:
-            await self._relay.start_relay()
+            await self._relay.start()
 
     async def call(
         self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: TrafficClass = TrafficClass.CONTROL
     ) -> bytes:
         """Send one request and return the reply. Raises PeerGoneError, PeerRefusedError."""
-        way = _PeerChannel(peer, CALLS)
-        channel = await self._channel(way)
+        key = _PeerChannel(peer, CALLS)
+        channel = await self._channel(key)
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{method}")
         try:
             reply = await call(request, timeout=timeout_s, metadata=self._metadata(peer))
         except grpc.aio.AioRpcError as error:
             if error.code() == grpc.StatusCode.UNAVAILABLE:
-                await self._discard(way, channel, error.details() or "")
+                await self._discard(key, channel, error.details() or "")
             raise _translate(peer, error) from None
         except asyncio.CancelledError:
             if cancelled_by_us():
@@ -180,8 +181,8 @@ class GrpcPeerNetwork:
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
         """Open a stream for the lifetime of the context. Raises PeerGoneError, PeerRefusedError."""
-        way = _PeerChannel(peer, method)
-        channel = await self._channel(way)
+        key = _PeerChannel(peer, method)
+        channel = await self._channel(key)
         method_call: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(
             f"/{SERVICE}/Stream{method}"
         )
@@ -190,21 +191,21 @@ class GrpcPeerNetwork:
             await _connected(peer, call)
             yield _ClientStream(peer, call)
         except PeerGoneError as error:
-            await self._discard(way, channel, str(error))
+            await self._discard(key, channel, str(error))
             raise
         finally:
             call.cancel()
 
     async def connect_ahead(self, peer: Peer, method: str) -> None:
         """Connect the channel for a method's streams, unless it is connected. Raises PeerGoneError."""
-        way = _PeerChannel(peer, method)
-        channel = await self._channel(way)
+        key = _PeerChannel(peer, method)
+        channel = await self._channel(key)
         with suppress(TimeoutError):
-            async with asyncio.timeout(CONNECT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 while (state := channel.get_state(try_to_connect=True)) not in SETTLED:
                     await channel.wait_for_state_change(state)
         if state is not grpc.ChannelConnectivity.READY:
-            await self._discard(way, channel, "")
+            await self._discard(key, channel, "")
             raise PeerGoneError(f"{peer} did not accept the connection")
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
@@ -224,10 +225,10 @@ class GrpcPeerNetwork:
         opened.close()
         return Probe.ALIVE
 
-    async def close_network(self) -> None:
+    async def close(self) -> None:
         """Stop listening and break all connections."""
         if self._server is not None:
-            await (self._server.stop(grace=0) if self._relay is None else self._relay.stop_relay(self._server))
+            await (self._server.stop(grace=0) if self._relay is None else self._relay.stop(self._server))
         for channel in self._channels.values():
             await channel.close(grace=0)
         self._channels.clear()
@@ -246,12 +247,12 @@ class GrpcPeerNetwork:
             )
         except (KeyError, ValueError):
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "this is a peer listener; clients use another port")
-        refusal = await self._false_claim(context, greeting) or self.refusal(greeting, method)
+        refusal = await self._check_certificate(context, greeting) or self.refusal(greeting, method)
         if refusal is not None:
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
         return greeting
 
-    async def _false_claim(self, context: "Context", greeting: Greeting) -> str | None:
+    async def _check_certificate(self, context: "Context", greeting: Greeting) -> str | None:
         """Return the reason to refuse a caller whose certificate is for another node, or None."""
         tls = self.listener_tls
         if tls is None:
@@ -276,15 +277,15 @@ class GrpcPeerNetwork:
         """Return the TLS for connections to a peer; None for plain text."""
         return None if peer in self._plain else self._tls
 
-    async def _channel(self, way: "_PeerChannel") -> grpc.aio.Channel:
-        if way not in self._channels and self._tls is not None and self._tls.migrates:
-            if await listens_with_tls(way.peer):
-                self._plain.discard(way.peer)
+    async def _channel(self, key: "_PeerChannel") -> grpc.aio.Channel:
+        if key not in self._channels and self._tls is not None and self._tls.migrates:
+            if await listens_with_tls(key.peer):
+                self._plain.discard(key.peer)
             else:
-                self._plain.add(way.peer)
-        channel = self._channels.get(way)
+                self._plain.add(key.peer)
+        channel = self._channels.get(key)
         if channel is None:
-            channel = self._channels[way] = self._new_channel(way.peer)
+            channel = self._channels[key] = self._new_channel(key.peer)
         return channel
 
     def _new_channel(self, peer: Peer) -> grpc.aio.Channel:
@@ -294,7 +295,7 @@ class GrpcPeerNetwork:
         options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", tls.name_of(peer.node_id))]
         return grpc.aio.secure_channel(peer.address, tls.grpc_channel_credentials(), options=options)
 
-    async def _discard(self, way: "_PeerChannel", failed: grpc.aio.Channel, reason: str) -> None:
+    async def _discard(self, key: "_PeerChannel", failed: grpc.aio.Channel, reason: str) -> None:
         """Remove a failed channel so that the next attempt opens a new one: the old one may keep waiting for a name
         that did not resolve while the peer's host was down. A newer channel from a concurrent call stays.
 
@@ -302,11 +303,11 @@ class GrpcPeerNetwork:
         """
         if TLS_FAILURE.search(reason):
             hint = "compare listener.security.protocol.map and the peer certificates of both nodes"
-            self._lines.write(
-                logging.ERROR, "no TLS connection to a peer", peer=str(way.peer), reason=reason, hint=hint
+            self._limited_log.write(
+                logging.ERROR, "no TLS connection to a peer", peer=str(key.peer), reason=reason, hint=hint
             )
-        if self._channels.get(way) is failed:
-            del self._channels[way]
+        if self._channels.get(key) is failed:
+            del self._channels[key]
         await failed.close()
 
     def _metadata(self, peer: Peer) -> tuple[tuple[str, str], ...]:
@@ -322,7 +323,7 @@ class GrpcPeerNetwork:
 async def _connected(peer: Peer, call: "grpc.aio.StreamStreamCall[bytes, bytes]") -> None:
     """Wait until the peer accepts the stream. Raises PeerGoneError, PeerRefusedError."""
     try:
-        async with asyncio.timeout(CONNECT_S):
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
             await call.wait_for_connection()
     except TimeoutError:
         raise PeerGoneError(f"{peer} did not accept the stream in time") from None

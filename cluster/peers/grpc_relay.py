@@ -52,9 +52,9 @@ class GrpcRelay:
     """Owns the port of one listener and its connections."""
 
     def __init__(self, endpoint: Endpoint, security: SocketSecurity, login_timeout_s: float | None = None) -> None:
-        """Bind the port; connections are refused until `start_relay`. Raises ListenerError.
+        """Bind the port; connections are refused until `start`. Raises ListenerError.
 
-        login_timeout_s: a connection without a login or a certificate is closed after this time; None for never.
+        A connection without a login or a certificate is closed after `login_timeout_s`, unless that is None.
         """
         self._login_timeout_s = login_timeout_s
         self._login_deadlines: dict[RelayedConnection, asyncio.TimerHandle] = {}
@@ -65,7 +65,7 @@ class GrpcRelay:
         self._connections_max = relayed_connections_max()
         self._connections: dict[str, RelayedConnection] = {}
         self._pending = FairShares[RelayedConnection]()
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
         """The receive buffer of all connections."""
 
@@ -85,11 +85,11 @@ class GrpcRelay:
             ) from error
         return server
 
-    async def start_relay(self) -> None:
+    async def start(self) -> None:
         """Accept connections. Raises ListenerError if another process now listens on the port."""
         await self.listening.start_accepting(lambda: RelayedConnection(self))
 
-    async def stop_relay(self, server: grpc.aio.Server) -> None:
+    async def stop(self, server: grpc.aio.Server) -> None:
         """Release the port, stop the library's server, pass on its last bytes, and close all connections."""
         self.listening.stop_accepting()
         try:
@@ -104,18 +104,18 @@ class GrpcRelay:
             shutil.rmtree(self._folder, ignore_errors=True)
 
     def find_connection(self, peer: str) -> "RelayedConnection | None":
-        """Return the connection of a call; None if it has ended or is not the relay's. peer: as gRPC reports it."""
+        """Return the connection of a call by gRPC's name for its peer; None if it has ended or is not the relay's."""
         return self._connections.get(unquote(peer))
 
     def connect_to_server(self, connection: "RelayedConnection") -> socket.socket | None:
-        """Register a new connection, and return its socket to the library's server. None: it is refused."""
+        """Register a new connection, and return its socket to the library's server, or None to refuse it."""
         if len(self._connections) >= self._connections_max or self._pending.total >= PENDING_MAX:
             if not self._pending.total:
                 self._log_refusal(connection, f"the listener has {self._connections_max} connections: raise ulimit -n")
                 return None
             evicted = self._pending.oldest_of_largest_share()
             self._log_refusal(evicted, "too many connections have no login")
-            evicted.abort_connection()
+            evicted.abort()
         name = self._new_socket_name()
         try:
             inner = self._connected_socket(name)
@@ -135,7 +135,7 @@ class GrpcRelay:
         """Health checks need no login and end like this, too, so it is no reason for a warning."""
         reason = f"no login within {self._login_timeout_s:g} s (sasl.server.login.timeout.ms)"
         self._log_refusal(connection, reason, logging.INFO)
-        connection.abort_connection()
+        connection.abort()
 
     def note_login(self, connection: "RelayedConnection") -> None:
         """Keep a connection even if the listener is full, and after the login timeout."""
@@ -172,7 +172,7 @@ class GrpcRelay:
 
     def _log_refusal(self, connection: "RelayedConnection", reason: str, level: int = logging.WARNING) -> None:
         listener = self._endpoint.name
-        self._lines.write(level, "connection closed", listener=listener, peer=connection.host, reason=reason)
+        self._limited_log.write(level, "connection closed", listener=listener, peer=connection.host, reason=reason)
 
 
 def _grpc_address(socket_name: str) -> str:
@@ -285,7 +285,7 @@ class RelayedConnection(asyncio.BufferedProtocol):
             self._client.close()
         self.connection_lost(None)
 
-    def abort_connection(self) -> None:
+    def abort(self) -> None:
         """Close at once."""
         self._client.abort()
         self.connection_lost(None)

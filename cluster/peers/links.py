@@ -59,9 +59,9 @@ class Links:
         """Return whether the link from source to target is open."""
         return (source, target) not in self._cut
 
-    def are_open(self, one: int, other: int) -> bool:
+    def are_open(self, first: int, second: int) -> bool:
         """Return whether the links between two nodes are open in both directions."""
-        return self.is_open(one, other) and self.is_open(other, one)
+        return self.is_open(first, second) and self.is_open(second, first)
 
     def reachable_nodes(self, running: Iterable[int]) -> frozenset[int]:
         """Return the running nodes that can exchange messages with at least one other. A single node needs no other."""
@@ -134,9 +134,9 @@ class LinkedNetwork:
         await asyncio.sleep(timeout_s)
         return Probe.SILENT
 
-    async def close_network(self) -> None:
+    async def close(self) -> None:
         """Close the underlying network."""
-        await self._network.close_network()
+        await self._network.close()
 
 
 class LinkedStream:

@@ -130,23 +130,22 @@ class PeerNetwork(Protocol):
         """Check whether the peer's process is alive. Never raises."""
         ...
 
-    async def close_network(self) -> None:
+    async def close(self) -> None:
         """Stop listening and break all streams."""
         ...
 
 
 class Greeting(msgspec.Struct, frozen=True):
-    """Identifies the caller and the intended peer; sent with every call and stream. An unknown cluster id (before the
-    first election) is empty.
-
-    address: where other nodes reach the caller, as far as it knows. protocols: the caller's `PROTOCOLS`.
-    """
+    """Identifies the caller and the intended peer. It is sent with every call and stream."""
 
     source: int
     target: int
     cluster_id: str
+    """Empty while it is unknown, before the first election."""
     address: str = ""
+    """Where other nodes reach the caller, as far as it knows."""
     protocols: tuple[int, int] = (1, 1)
+    """The caller's `PROTOCOLS`."""
 
     @classmethod
     def of(cls, source: int, target: int, cluster_id: str, address: str = "") -> "Greeting":

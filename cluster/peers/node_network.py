@@ -36,14 +36,14 @@ log = get_logger("peers")
 
 PORT = "TcpPort"
 """The call that returns the port of a node's TCP streams."""
-PORT_S = 1.0
-REQUEST_STREAMS = frozenset(each.value for each in TrafficClass)
+PORT_TIMEOUT_S = 1.0
+REQUEST_STREAMS = frozenset(traffic.value for traffic in TrafficClass)
 OVER_GRPC = frozenset({"Replicate"})
 BLOCKED_S = 60.0
 """Time until TCP is tried again after a peer's TCP port was unreachable."""
 
 
-class _Served:
+class _NodeService:
     """Serves a node's peer calls, including those that arrive over request streams."""
 
     def __init__(self, service: PeerService, tcp: TcpStreams) -> None:
@@ -78,8 +78,9 @@ class NodeNetwork:
         advertised: str = "",
         control_port: int = 0,
     ) -> None:
-        """listen: the address of the peer listener. advertised: the address at which other nodes reach this node.
-        control_port: the port of the TCP streams; 0 takes any free port.
+        """The peer listener binds the address `listen`, and other nodes reach it at `advertised`.
+
+        TCP streams use `control_port`; 0 takes any free port.
         """
         self._control_endpoint = Endpoint(PEER, listen.rpartition(":")[0], control_port)
         self.grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised)
@@ -87,17 +88,17 @@ class NodeNetwork:
         self._ports: dict[Peer, int] = {}
         self._blocked: dict[Peer, float] = {}
         """Loop time until which a peer's TCP port is not tried."""
-        self._exchanges: dict[tuple[Peer, str], RequestStream] = {}
+        self._request_streams: dict[tuple[Peer, str], RequestStream] = {}
         self._closed = False
 
     async def serve(self, service: PeerService) -> None:
         """Listen for TCP streams and for gRPC."""
-        served = _Served(service, self._tcp)
+        served = _NodeService(service, self._tcp)
         try:
             await self._tcp.serve(self._control_endpoint, served)
             await self.grpc.serve(served)
         except BaseException:
-            await run_uncancelled(self.close_network())
+            await run_uncancelled(self.close())
             raise
 
     async def call(
@@ -120,38 +121,40 @@ class NodeNetwork:
         if self._closed:
             raise PeerGoneError("this node has stopped and sends no more requests")
         key = peer, traffic.value
-        found = self._exchanges.get(key)
-        if found is None:
-            found = self._exchanges[key] = RequestStream(self, *key)
-        return found
+        stream = self._request_streams.get(key)
+        if stream is None:
+            stream = self._request_streams[key] = RequestStream(self, *key)
+        return stream
 
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
         """Open a stream over TCP, or over gRPC if TCP is not possible."""
-        async with AsyncExitStack() as until_end:
+        async with AsyncExitStack() as exit_stack:
             failure: OSError | None = None
             if method not in OVER_GRPC and not self._is_blocked(peer):
                 try:
-                    yield await self._over_tcp(peer, method, until_end)
+                    yield await self._over_tcp(peer, method, exit_stack)
                     return
                 except OSError as error:
                     failure = error
-            stream = await until_end.enter_async_context(self.grpc.open_stream(peer, method))
+            stream = await exit_stack.enter_async_context(self.grpc.open_stream(peer, method))
             if failure is not None:
                 self._block(peer, failure)
             yield stream
 
-    async def _over_tcp(self, peer: Peer, method: str, until_end: AsyncExitStack) -> PeerStream:
+    async def _over_tcp(self, peer: Peer, method: str, exit_stack: AsyncExitStack) -> PeerStream:
         """Open a TCP stream. Raises PeerGoneError, PeerRefusedError; OSError if the peer's TCP port is unreachable."""
         known = self._ports.get(peer)
         if known is not None:
             with suppress(OSError):
-                return await until_end.enter_async_context(self._tcp.open(peer, known, method, self.grpc.tls_for(peer)))
+                return await exit_stack.enter_async_context(
+                    self._tcp.open(peer, known, method, self.grpc.tls_for(peer))
+                )
         # The port is unknown, or the peer has restarted with another one.
         self._ports.pop(peer, None)
-        port = int(await self.grpc.call(peer, PORT, b"", PORT_S))
+        port = int(await self.grpc.call(peer, PORT, b"", PORT_TIMEOUT_S))
         try:
-            stream = await until_end.enter_async_context(self._tcp.open(peer, port, method, self.grpc.tls_for(peer)))
+            stream = await exit_stack.enter_async_context(self._tcp.open(peer, port, method, self.grpc.tls_for(peer)))
         except OSError as error:
             raise OSError(f"port {port} is unreachable: {str(error) or type(error).__name__}") from None
         self._ports[peer] = port
@@ -174,10 +177,10 @@ class NodeNetwork:
         """Check the peer's listener with a TCP connect."""
         return await self.grpc.probe(peer, timeout_s)
 
-    async def close_network(self) -> None:
+    async def close(self) -> None:
         """End all request streams and listeners."""
         self._closed = True
-        for each in self._exchanges.values():
-            await each.close_request_stream()
-        await self._tcp.close_streams()
-        await self.grpc.close_network()
+        for stream in self._request_streams.values():
+            await stream.close()
+        await self._tcp.close()
+        await self.grpc.close()

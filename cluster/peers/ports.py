@@ -36,7 +36,7 @@ class ListeningPort:
     """The TCP port of a listener. It refuses connections until `start_accepting`."""
 
     def __init__(self, endpoint: Endpoint, security: SocketSecurity | None, setting: str = "listeners") -> None:
-        """Bind the port. setting: the key that chooses it. Raises ListenerError."""
+        """Bind the port. Raises ListenerError, which names the `setting` that chooses the port."""
         self._setting = setting
         self._endpoint = endpoint
         self._security = security
@@ -44,7 +44,7 @@ class ListeningPort:
         try:
             self.socket = _bound_socket(endpoint)
         except OSError as error:
-            raise self._taken(error) from None
+            raise self._bind_error(error) from None
         self.number: int = self.socket.getsockname()[1]
 
     async def start_accepting(self, new_protocol: Callable[[], asyncio.BaseProtocol]) -> None:
@@ -54,7 +54,7 @@ class ListeningPort:
         try:
             self._server = await asyncio.get_running_loop().create_server(factory, sock=self.socket, backlog=BACKLOG)
         except OSError as error:
-            raise self._taken(error) from None
+            raise self._bind_error(error) from None
 
     def stop_accepting(self) -> None:
         """Release the port, and close the connections that are not established."""
@@ -62,7 +62,7 @@ class ListeningPort:
         if self._security is not None:
             self._security.abort_handshakes()
 
-    def _taken(self, error: OSError) -> ListenerError:
+    def _bind_error(self, error: OSError) -> ListenerError:
         return ListenerError(
             f"the listener {self._endpoint.name} cannot listen on {self._endpoint.address}: {error.strerror}; "
             f"choose another in `{self._setting}`, or stop what holds it (ss -ltnp)"
@@ -76,10 +76,10 @@ def _bound_socket(endpoint: Endpoint) -> socket.socket:
     """
     host = endpoint.host.strip("[]")
     is_dual_stack = endpoint.name == PEER and host in ("0.0.0.0", "::") and socket.has_dualstack_ipv6()
-    found = socket.getaddrinfo(
+    addresses = socket.getaddrinfo(
         "::" if is_dual_stack else host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
-    family, kind, protocol, _, address = min(found, key=lambda each: each[0] != socket.AF_INET)
+    family, kind, protocol, _, address = min(addresses, key=lambda info: info[0] != socket.AF_INET)
     listening = socket.socket(family, kind, protocol)
     try:
         # On Windows, where `ottla run --http` gets here, the option would take a port that is in use.

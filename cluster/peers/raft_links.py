@@ -27,7 +27,7 @@ VERIFY_TIMEOUT_S = 0.05
 DOUBT_S = 0.3
 PING = "Ping"
 # If a peer has to reconnect to this node, the link to the peer is reopened when it is older than this.
-YOUNG_S = 2.0
+MIN_RENEWAL_AGE_S = 2.0
 # A process that is being killed accepts connections for a few milliseconds, so the first probes follow quickly.
 PAUSE_MIN_S = 0.004
 PAUSE_MAX_S = 0.3
@@ -69,10 +69,10 @@ class RaftLinks:
 
     def connect(self, addresses: Mapping[int, str]) -> None:
         """Set the members to keep links to. This node is ignored."""
-        wanted = {node_id: Peer(node_id, address) for node_id, address in addresses.items() if node_id != self._node_id}
-        for node_id in set(self._links) - set(wanted):
+        peers = {node_id: Peer(node_id, address) for node_id, address in addresses.items() if node_id != self._node_id}
+        for node_id in set(self._links) - set(peers):
             self._links.pop(node_id).stop()
-        for node_id, peer in wanted.items():
+        for node_id, peer in peers.items():
             known = self._links.get(node_id)
             if known is not None and known.peer == peer:
                 continue
@@ -163,7 +163,7 @@ class _Link:
         """The version of the messages to send. Each connection begins with the oldest, until the peer names its own."""
         self._verified_s = -1.0
         self._doubted_s = -DOUBT_S
-        self._asked: asyncio.Event | None = None
+        self._ping_done: asyncio.Event | None = None
         self._on_change = on_change
         self._refused = refused
         self.refusal: str | None = None
@@ -197,7 +197,7 @@ class _Link:
         self._revived.set()
 
     def renew(self) -> None:
-        if self.open and asyncio.get_running_loop().time() - self._opened_s > YOUNG_S:
+        if self.open and asyncio.get_running_loop().time() - self._opened_s > MIN_RENEWAL_AGE_S:
             self._renewal.set()
 
     async def maintain_link(self) -> None:
@@ -214,7 +214,7 @@ class _Link:
                     pause_s = PAUSE_MIN_S
                     continue
             elif probe is Probe.DEAD:
-                self._found_dead()
+                self._mark_dead()
             if await self._wait_to_reconnect(pause_s * (0.5 + self._rng.random())):
                 pause_s = PAUSE_MIN_S
             pause_s = min(pause_s * 1.5, PAUSE_MAX_S)
@@ -227,21 +227,21 @@ class _Link:
         """
         loop = asyncio.get_running_loop()
         began_s = loop.time()
-        while self._asked is not None:
+        while self._ping_done is not None:
             # Clients notice a dead node at the same time: the second caller must wait for the result, too.
-            await self._asked.wait()
+            await self._ping_done.wait()
         if self.broken or self._verified_s > began_s:
             # Only an answer that came after this call began counts: the peer may have died since an earlier one.
             return
-        asked = self._asked = asyncio.Event()
+        ping_done = self._ping_done = asyncio.Event()
         try:
-            await self._ask()
+            await self._ping()
             self._verified_s = loop.time()
         finally:
-            self._asked = None
-            asked.set()
+            self._ping_done = None
+            ping_done.set()
 
-    async def _ask(self) -> None:
+    async def _ping(self) -> None:
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         try:
@@ -251,12 +251,12 @@ class _Link:
         except PeerGoneError:
             broke = loop.time() - began_s < 0.9 * VERIFY_TIMEOUT_S
             if await self._network.probe(self.peer, VERIFY_TIMEOUT_S) is Probe.DEAD:
-                self._found_dead()
+                self._mark_dead()
             elif broke:
                 self._doubted_s = loop.time()
             self._on_change.run()
 
-    def _found_dead(self) -> None:
+    def _mark_dead(self) -> None:
         if not self.dead:
             # Nodes that start together may not reach each other at first. That needs no action.
             level, event = (30, "peer is gone") if self._opened_s else (20, "peer has not started yet")
@@ -301,12 +301,12 @@ class _Link:
             self.refusal = None
             self._opened_s = asyncio.get_running_loop().time()
             self._renewal.clear()
-            self._opened(True)
+            self._set_open(True)
             try:
                 await run_until_first_ends(self._send(stream), self._negotiate(stream), self._until_renewed())
             finally:
                 self.protocol = peer_network.PROTOCOLS[0]
-                self._opened(False)
+                self._set_open(False)
 
     async def _negotiate(self, stream: PeerStream) -> None:
         oldest, newest = peer_network.PROTOCOLS
@@ -316,7 +316,7 @@ class _Link:
     async def _until_renewed(self) -> None:
         await self._renewal.wait()
 
-    def _opened(self, is_open: bool) -> None:
+    def _set_open(self, is_open: bool) -> None:
         self.open = is_open
         self._on_change.run()
 

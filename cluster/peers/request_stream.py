@@ -27,8 +27,8 @@ log = get_logger("peers")
 FRAME_BYTES = 1 << 20
 """Size of the requests in one frame, unless a single request is longer."""
 REQUEST_BYTES_MAX = FRAME_BYTES_MAX - FRAME_BYTES
-UNDER_WAY = 10_000
-UNDER_WAY_BYTES = 64 << 20
+MAX_IN_FLIGHT = 10_000
+MAX_IN_FLIGHT_BYTES = 64 << 20
 """Limits for the number and size of one peer's unanswered requests. Above them no more are read."""
 
 
@@ -41,11 +41,12 @@ class StreamRequest(NamedTuple):
 
 
 class StreamReply(NamedTuple):
-    """The answer to a request. refusal: the reason why there is no data."""
+    """The reply to the request with the same number."""
 
     number: int
     data: bytes
     refusal: str
+    """The reason why there is no data; empty after a success."""
 
 
 class _Outbox:
@@ -53,12 +54,12 @@ class _Outbox:
 
     def __init__(self) -> None:
         self._waiting: OrderedDict[int, StreamRequest | StreamReply] = OrderedDict()
-        self._some = asyncio.Event()
+        self._has_messages = asyncio.Event()
 
-    def put(self, each: StreamRequest | StreamReply) -> None:
+    def put(self, message: StreamRequest | StreamReply) -> None:
         """Send a message with the next frame."""
-        self._waiting[each.number] = each
-        self._some.set()
+        self._waiting[message.number] = message
+        self._has_messages.set()
 
     def discard(self, number: int) -> None:
         """Drop a message that is still queued: its caller has given up, and it only takes memory."""
@@ -68,35 +69,35 @@ class _Outbox:
         """Send messages until the stream breaks. Raises PeerGoneError."""
         while True:
             while not self._waiting:
-                self._some.clear()
-                await self._some.wait()
+                self._has_messages.clear()
+                await self._has_messages.wait()
             await stream.send(msgspec.msgpack.encode(self._next()))
 
     def _next(self) -> list[StreamRequest | StreamReply]:
         """Return as many messages as fit into a frame, and at least one."""
-        taken: list[StreamRequest | StreamReply] = []
+        messages: list[StreamRequest | StreamReply] = []
         size = 0
         while self._waiting:
-            number, each = self._waiting.popitem(last=False)
-            size += len(each.data)
-            if taken and size > FRAME_BYTES:
-                self._waiting[number] = each
+            number, message = self._waiting.popitem(last=False)
+            size += len(message.data)
+            if messages and size > FRAME_BYTES:
+                self._waiting[number] = message
                 self._waiting.move_to_end(number, last=False)
                 break
-            taken.append(each)
-        return taken
+            messages.append(message)
+        return messages
 
 
 class RequestStream:
     """Sends requests to one peer over a stream that is opened on demand."""
 
     def __init__(self, network: PeerNetwork, peer: Peer, stream: str) -> None:
-        """stream: the method that the stream is opened with."""
+        """`stream` is the method that the stream is opened with."""
         self._network = network
         self._peer = peer
         self._stream = stream
         self._numbers = count()
-        self._asked: dict[int, asyncio.Future[bytes]] = {}
+        self._pending: dict[int, asyncio.Future[bytes]] = {}
         self._outbox = _Outbox()
         self._task: asyncio.Task[None] | None = None
 
@@ -109,7 +110,7 @@ class RequestStream:
         loop = asyncio.get_running_loop()
         number = next(self._numbers)
         answer: asyncio.Future[bytes] = loop.create_future()
-        self._asked[number] = answer
+        self._pending[number] = answer
 
         def expired() -> None:
             if not answer.done():
@@ -122,12 +123,13 @@ class RequestStream:
             return await answer
         finally:
             timer.cancel()
-            self._asked.pop(number, None)
+            self._pending.pop(number, None)
             self._outbox.discard(number)
 
     def ensure_open(self) -> None:
         """Begin to open the stream, unless it is open."""
         if self._task is None:
+            # No task group: the stream outlives the call that opens it. `close` awaits the task.
             self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def _run(self) -> None:
@@ -140,15 +142,15 @@ class RequestStream:
         finally:
             self._task = None
             self._outbox = _Outbox()
-            asked, self._asked = self._asked, {}
-            for answer in asked.values():
+            pending, self._pending = self._pending, {}
+            for answer in pending.values():
                 if not answer.done():
                     answer.set_exception(reason)
 
     async def _receive(self, stream: PeerStream) -> None:
         while True:
             for number, data, refusal in _answers.decode(await stream.receive()):
-                answer = self._asked.get(number)
+                answer = self._pending.get(number)
                 if answer is None or answer.done():
                     continue
                 if refusal:
@@ -156,7 +158,7 @@ class RequestStream:
                 else:
                     answer.set_result(data)
 
-    async def close_request_stream(self) -> None:
+    async def close(self) -> None:
         """End the stream. Waiting callers get a PeerGoneError, and no calls are allowed after this."""
         if self._task is not None:
             self._task.cancel()
@@ -176,12 +178,14 @@ async def serve(service: PeerService, stream: PeerStream) -> None:
     async def read() -> None:
         nonlocal held_bytes
         while True:
-            for question in _questions.decode(await stream.receive()):
-                task = asyncio.get_running_loop().create_task(_answer(service, stream.peer_id, question, outbox))
-                answering[task] = len(question.data)
-                held_bytes += len(question.data)
+            for request in _questions.decode(await stream.receive()):
+                # No task group: the stream's end cancels these tasks below, and must not wait for their handlers.
+                # `_answer` reports every error to the peer.
+                task = asyncio.get_running_loop().create_task(_answer(service, stream.peer_id, request, outbox))
+                answering[task] = len(request.data)
+                held_bytes += len(request.data)
                 task.add_done_callback(answered)
-            while len(answering) >= UNDER_WAY or held_bytes >= UNDER_WAY_BYTES:
+            while len(answering) >= MAX_IN_FLIGHT or held_bytes >= MAX_IN_FLIGHT_BYTES:
                 await asyncio.wait(answering, return_when=asyncio.FIRST_COMPLETED)
 
     try:
@@ -191,8 +195,8 @@ async def serve(service: PeerService, stream: PeerStream) -> None:
             task.cancel()
 
 
-async def _answer(service: PeerService, source: int, question: StreamRequest, outbox: _Outbox) -> None:
-    number, method, data = question
+async def _answer(service: PeerService, source: int, request: StreamRequest, outbox: _Outbox) -> None:
+    number, method, data = request
     try:
         outbox.put(StreamReply(number, await service.call(source, method, data), ""))
     except OttlaError as error:
@@ -203,5 +207,6 @@ async def _answer(service: PeerService, source: int, question: StreamRequest, ou
         outbox.put(StreamReply(number, b"", f"{method} failed: {error!r}"))
 
 
+# The recorded schemas of earlier releases (tests/integration/formats) know these decoders by their names.
 _questions = msgspec.msgpack.Decoder(Sequence[StreamRequest])
 _answers = msgspec.msgpack.Decoder(Sequence[StreamReply])

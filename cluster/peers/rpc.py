@@ -39,7 +39,7 @@ class RpcMethod(Generic[RequestT, ReplyT]):
     """Declares one kind of request."""
 
     def __init__(self, name: str, request: Any, reply: type[ReplyT], traffic: TrafficClass) -> None:
-        """name: unique. request: a msgspec struct, or a union of tagged structs."""
+        """`name` must be unique. `request` is a msgspec struct, or a union of tagged structs."""
         self.name = name
         self.traffic = traffic
         self.requests: msgspec.msgpack.Decoder[RequestT] = msgspec.msgpack.Decoder(request)
@@ -70,7 +70,7 @@ class RpcTarget(Protocol[RequestT_contra]):
 
 
 class _RpcReply(msgspec.Struct, frozen=True, array_like=True):
-    """The encoded answer. refusal: why there is no reply."""
+    """A handler's encoded reply, or the refusal that it has raised."""
 
     refusal: Refusal | None
     reply: msgspec.Raw
@@ -110,9 +110,9 @@ class PeerRpc:
         handler: RpcHandler[RequestT, ReplyT],
         target: RpcTarget[RequestT] | None = None,
     ) -> "RpcEndpoint[RequestT, ReplyT]":
-        """Register the handler for a kind of request. Returns the endpoint that sends such requests.
+        """Register the handler for a kind of request, and return the endpoint that sends such requests.
 
-        target: None for requests that are only sent to given nodes.
+        Without a `target`, they can only be sent to given nodes.
         """
         assert method.name not in self.endpoints, method.name
         endpoint = self.endpoints[method.name] = RpcEndpoint(self, method, handler, target)
@@ -185,20 +185,20 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
     async def call(self, node: int | Peer, request: RequestT, timeout_s: float) -> ReplyT:
         """Return a node's reply. Raises the handler's error, and PeerGoneError when the node does not answer.
 
-        node: its id, or a `Peer` if the metadata does not contain the node yet. timeout_s: does not limit this node's
-        own handler.
+        `node` is an id, or a `Peer` if the metadata does not contain the node yet. `timeout_s` does not limit this
+        node's own handler.
         """
         if node == self._rpc.node_id:
             return await self._handler.handle_rpc(request)
         data = await self._rpc.send(node, self._method, request, timeout_s)
         try:
-            found = _rpc_replies.decode(data)
-            if found.refusal is None:
-                return self._method.replies.decode(found.reply)
+            envelope = _rpc_replies.decode(data)
+            if envelope.refusal is None:
+                return self._method.replies.decode(envelope.reply)
         except msgspec.MsgspecError as error:
             node_id = node.node_id if isinstance(node, Peer) else node
             raise PeerGoneError(f"node {node_id} sent an invalid reply: {error}") from error
-        raise found.refusal.to_error()
+        raise envelope.refusal.to_error()
 
     async def call_or_none(self, node_id: int, request: RequestT, timeout_s: float) -> ReplyT | None:
         """Return a node's reply, or None if it is down, refuses, or runs a release that lacks the request."""

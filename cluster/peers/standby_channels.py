@@ -8,15 +8,15 @@ from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.kraft.metadata_cache import Metadata
 
-CHECK_S = 0.5
+CHECK_INTERVAL_S = 0.5
 
 
 async def keep_standby_channels(node_id: int, network: NodeNetwork, metadata: Metadata, addresses: AddressBook) -> None:
     """Keep connections for replication and requests to all unfenced brokers, until cancelled."""
     while True:
-        await asyncio.sleep(CHECK_S)
-        for other, broker in metadata.image.brokers.items():
-            if other != node_id and not broker.fenced and (peer := addresses.find(other)) is not None:
+        await asyncio.sleep(CHECK_INTERVAL_S)
+        for broker_id, broker in metadata.image.brokers.items():
+            if broker_id != node_id and not broker.fenced and (peer := addresses.find(broker_id)) is not None:
                 # The replica fetcher reports a broker that it needs and cannot reach.
                 with suppress(PeerGoneError):
                     await network.connect_standby(peer)

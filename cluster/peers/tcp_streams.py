@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 log = get_logger("peers")
 
 GREETING_BYTES_MAX = 4096
-CONNECT_S = 1.0
-UNCONFIRMED_MS = 2000
+CONNECT_TIMEOUT_S = 1.0
+TCP_USER_TIMEOUT_MS = 2000
 """The kernel closes a connection if sent data is not confirmed for this long."""
 IDLE_S = 5
 """Idle time in seconds after which the kernel sends TCP keepalive probes."""
@@ -108,7 +108,7 @@ class TcpStreams:
     """Serves streams on a separate port, and opens streams to other nodes."""
 
     def __init__(self, node_id: int, cluster_id: ClusterIdSource, tls: "PeerTls | None", advertised: str = "") -> None:
-        """tls: for the streams that this node serves. advertised: the address at which other nodes reach it."""
+        """`tls` applies to the streams that this node serves. Other nodes reach it at `advertised`."""
         self._advertised = advertised
         self._node_id = node_id
         self._cluster_id = cluster_id
@@ -149,7 +149,7 @@ class TcpStreams:
     async def _accepted(self, service: PeerService, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         unidentified = TcpStream(Peer(-1, str(writer.get_extra_info("peername"))), reader, writer)
         try:
-            async with asyncio.timeout(CONNECT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 opening = _openings.decode(await unidentified.receive(GREETING_BYTES_MAX))
         except (TimeoutError, msgspec.MsgspecError):
             # A port scanner, or a client with the wrong port.
@@ -171,7 +171,7 @@ class TcpStreams:
         """
         writer: asyncio.StreamWriter | None = None
         try:
-            async with asyncio.timeout(CONNECT_S):
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 reader, writer = await self._connected(peer, port, tls)
                 stream = TcpStream(peer, reader, writer)
                 greeting = Greeting.of(self._node_id, peer.node_id, self._cluster_id(), self._advertised)
@@ -201,7 +201,7 @@ class TcpStreams:
         detect_unreachable_host(writer.get_extra_info("socket"))
         return reader, writer
 
-    async def close_streams(self) -> None:
+    async def close(self) -> None:
         """Stop listening and end all served streams."""
         if self._listening is not None:
             self._listening.stop_accepting()
@@ -219,6 +219,6 @@ def detect_unreachable_host(opened: socket.socket) -> None:
     """
     opened.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     idle = "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE"
-    for name, value in (("TCP_USER_TIMEOUT", UNCONFIRMED_MS), (idle, IDLE_S), ("TCP_KEEPINTVL", 1)):
+    for name, value in (("TCP_USER_TIMEOUT", TCP_USER_TIMEOUT_MS), (idle, IDLE_S), ("TCP_KEEPINTVL", 1)):
         if hasattr(socket, name):
             opened.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

@@ -219,7 +219,7 @@ class SimPeerNetwork:
         listener = self._network.listeners.get(peer.address)
         return Probe.ALIVE if listener is not None and not listener.dead else Probe.DEAD
 
-    async def close_network(self) -> None:
+    async def close(self) -> None:
         """Stop listening and break all streams."""
         self.kill()
 

@@ -82,4 +82,4 @@ async def test_a_peer_that_cannot_be_probed_is_not_dead() -> None:
         with no_descriptors():
             assert {await network.probe(each, 10) for each in peers} == {Probe.SILENT}
     assert await network.probe(peers[0], 10) is Probe.DEAD
-    await network.close_network()
+    await network.close()

@@ -119,7 +119,7 @@ class GrpcListener:
         await self._set_health(health_pb2.HealthCheckResponse.NOT_SERVING)
         await self._server.start()
         if self._relay is not None:
-            await self._relay.start_relay()
+            await self._relay.start()
 
     async def serving(self, ready: bool) -> None:
         """Set whether this node serves clients from now on."""
@@ -137,7 +137,7 @@ class GrpcListener:
         if self._relay is None:
             await self._server.stop(grace=None)
         else:
-            await self._relay.stop_relay(self._server)
+            await self._relay.stop(self._server)
 
     async def _set_health(self, status: int) -> None:
         for name in ("", *SERVICES):

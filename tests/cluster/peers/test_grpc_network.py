@@ -43,8 +43,8 @@ async def two_nodes(service: PeerService) -> AsyncIterator[tuple[GrpcPeerNetwork
     try:
         yield here, peer
     finally:
-        await here.close_network()
-        await there.close_network()
+        await here.close()
+        await there.close()
 
 
 def test_a_stream_tells_where_the_node_that_opened_it_is_reached() -> None:
@@ -61,7 +61,7 @@ def test_a_stream_tells_where_the_node_that_opened_it_is_reached() -> None:
             caller = GrpcPeerNetwork(3, "0.0.0.0:0", lambda: "c", advertised="node3:9190")
             async with caller.open_stream(peer, "Raft"):
                 assert await asked.address == "node3:9190"
-            await caller.close_network()
+            await caller.close()
 
     asyncio.run(run())
 

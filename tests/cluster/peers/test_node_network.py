@@ -62,8 +62,8 @@ async def two_nodes(service: Echo) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
         async with asyncio.timeout(LIMIT_S):
             yield here, peer
     finally:
-        await here.close_network()
-        await there.close_network()
+        await here.close()
+        await there.close()
 
 
 def test_only_partition_data_share_a_queue_with_grpc_clients() -> None:
@@ -124,8 +124,8 @@ async def test_a_node_that_has_another_port_after_its_restart_is_found() -> None
         service.kinds.clear()
         assert await echoed(here, peer, "Raft") == b"x"
         assert service.kinds == {"Raft": TcpStream}
-        await here.close_network()
-        await again.close_network()
+        await here.close()
+        await again.close()
 
 
 async def test_a_node_of_another_cluster_is_refused() -> None:
@@ -139,7 +139,7 @@ async def test_a_node_of_another_cluster_is_refused() -> None:
         with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
             async with tcp.open(peer, port, "Raft"):
                 pass
-        await stranger.close_network()
+        await stranger.close()
 
 
 async def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on() -> None:
@@ -161,7 +161,7 @@ async def test_a_node_that_has_stopped_asks_nobody() -> None:
     async with two_nodes(Echo()) as (here, peer):
         waiting = asyncio.ensure_future(here.call(peer, "Never", b"", LIMIT_S))
         assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
-        await here.close_network()
+        await here.close()
         with pytest.raises(PeerGoneError):
             await waiting
         for method in ("Ping", "Publish"):

@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 import pytest
 
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerService, PeerStream, Probe
-from ottla.cluster.peers.raft_links import DOUBT_S, YOUNG_S, RaftLinks
+from ottla.cluster.peers.raft_links import DOUBT_S, MIN_RENEWAL_AGE_S, RaftLinks
 from ottla.lab.loop import simulate
 
 pytestmark = pytest.mark.virtual_time
@@ -45,7 +45,7 @@ class _Dying:
         self.probes += 1
         return Probe.ALIVE if self.probes == 1 else Probe.DEAD
 
-    async def close_network(self) -> None:
+    async def close(self) -> None:
         raise NotImplementedError
 
 
@@ -247,7 +247,7 @@ async def test_a_link_that_has_stood_for_long_is_opened_again_when_its_peer_dial
         links.dialled_by(2)
         await asyncio.sleep(0.1)
         assert network.streams == 1, "both have just dialled: it would never end"
-        await asyncio.sleep(YOUNG_S)
+        await asyncio.sleep(MIN_RENEWAL_AGE_S)
         links.dialled_by(2)
         await asyncio.sleep(0.1)
         assert (network.streams, links.broken) == (2, frozenset())

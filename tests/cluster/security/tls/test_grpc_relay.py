@@ -224,7 +224,7 @@ async def relaying(
         listening.listen()
         stack.callback(relay._close_connections)
         stack.callback(relay.listening.stop_accepting)
-        await relay.start_relay()
+        await relay.start()
         client = await asyncio.open_connection(HOST, relay.listening.number, ssl=context)
         stack.callback(client[1].transport.abort)
         yield relay, client, stack.enter_context((await loop.sock_accept(listening))[0])

@@ -64,8 +64,8 @@ async def pair(here: PeerTls | None, there: PeerTls | None) -> AsyncIterator[tup
         async with asyncio.timeout(LIMIT_S):
             yield first, peer, second._tcp.port
     finally:
-        await first.close_network()
-        await second.close_network()
+        await first.close()
+        await second.close()
 
 
 async def talks(network: NodeNetwork, peer: Peer) -> None:
@@ -127,7 +127,7 @@ async def test_a_listener_cannot_claim_another_id(certs: CertificateFolder) -> N
     async with pair(tls_of(certs, 1), tls_of(certs, 3)) as (network, peer, port):
         with pytest.raises(PeerGoneError):
             await network.call(peer, INTRODUCE, b"", LIMIT_S)
-        assert network.grpc._lines._counts, "the operator is told"
+        assert network.grpc._limited_log._counts, "the operator is told"
         with pytest.raises(OSError, match="mismatch"):
             await open_tcp(tls_of(certs, 1), peer, port)
 
@@ -207,7 +207,7 @@ async def test_a_call_that_bypasses_the_listener_is_refused(certs: CertificateFo
             with pytest.raises(grpc.aio.AioRpcError, match="did not come through"):
                 await call(b"", timeout=LIMIT_S, metadata=(("ottla-source", "1"), ("ottla-target", "2")))
     finally:
-        await network.close_network()
+        await network.close()
 
 
 @pytest.mark.needs("linux")
