@@ -120,18 +120,18 @@ class NodeAccess:
         if isinstance(self._sink, AuditTopic):
             try:
                 await self.ready.wait()
-                await self.audit.run_audit_writer()
+                await self.audit.run()
             finally:
                 await run_uncancelled(self.audit.flush_to_fallback())
         elif self._sink is not None:
             try:
-                await self.audit.run_audit_writer()
+                await self.audit.run()
             finally:
                 await run_uncancelled(self.audit.flush_events())
 
     def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
         if new.scram_credentials is not old.scram_credentials:
-            self._logins.sessions.keep_users(new.scram_credentials)
+            self._logins.sessions.retain_users(new.scram_credentials)
 
     def _audit_change(self, caller: Caller, request: ControllerRequest, reply: Reply | None) -> None:
         for event in change_events(caller, request, reply):

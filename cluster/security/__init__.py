@@ -1,1 +1,4 @@
-"""The identity of callers and their authorization."""
+"""The identity of callers, their rights, TLS and the audit log.
+
+Start with `caller.py` and `authorization/requirements.py`. README.md describes the folders.
+"""

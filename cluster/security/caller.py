@@ -9,14 +9,13 @@ CALLER_KEY = "ottla-caller-bin"
 
 
 class Caller(NamedTuple):
-    """Identifies a client and its origin. listener: the name of the listener, which also selects the advertised
-    addresses.
-    """
+    """Identifies a client and its origin."""
 
     principal: str
     host: str
     client_id: str
     listener: str
+    """The name of the client's listener, which also selects the advertised addresses."""
 
 
 THIS_BROKER = Caller("User:broker", "", "", "")

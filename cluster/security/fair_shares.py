@@ -14,7 +14,7 @@ class FairShares(Generic[T]):
         self._shares: dict[str, int] = {}
 
     def add_item(self, owner: str, item: T, size: int = 1) -> None:
-        """Count an item as the owner's newest one. size: at least 1."""
+        """Count an item as the owner's newest one. Its size must be at least 1."""
         self.discard_item(owner, item)
         self._items.setdefault(owner, {})[item] = size
         self._shares[owner] = self.share_of(owner) + size
@@ -50,4 +50,4 @@ class FairShares(Generic[T]):
 
     def all_items(self) -> list[T]:
         """Return the items of all owners."""
-        return [each for items in self._items.values() for each in items]
+        return [item for items in self._items.values() for item in items]

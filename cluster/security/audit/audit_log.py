@@ -18,17 +18,17 @@ from ottla.errors import OttlaError
 
 log = get_logger("audit")
 
-PAUSE_S = 0.5
+FLUSH_INTERVAL_S = 0.5
 """The time between two writes. Equal events of clients in this time become one line with a count."""
 FREQUENT = frozenset({AuditKind.LOGIN, AuditKind.LOGIN_FAILED, AuditKind.SESSION_ENDED, AuditKind.DENIED})
 """The events that clients can cause without any right."""
 FREQUENT_MAX = 1000
 """The number of waiting lines for each of these kinds. A flood of one kind cannot displace another."""
-RESERVE_MAX, RESERVE_OF_CLIENT = 1000, 10
+RESERVE_MAX, RESERVE_PER_CLIENT = 1000, 10
 """Further lines of these kinds for clients with few waiting lines. A flood of one client cannot hide another."""
 CHANGES_MAX = 20_000
 MAX_LINES_PER_STEP = 200
-BRIEFLY_S = 1.0
+BRIEF_FLUSH_TIMEOUT_S = 1.0
 
 
 class AuditSink(Protocol):
@@ -51,7 +51,7 @@ class AuditLog:
     """The audit log of one node. Without a sink it only counts events."""
 
     def __init__(self, node_id: int, clock: Clock, sink: AuditSink | None, fallback: AuditSink | None = None) -> None:
-        """fallback: takes the events that the sink fails to write."""
+        """`fallback` takes the events that `sink` fails to write."""
         self._fallback = fallback
         self._node_id = node_id
         self._clock = clock
@@ -60,7 +60,7 @@ class AuditLog:
         self._lines: list[_WaitingLine] = []
         self._repeatable: dict[AuditEvent, _WaitingLine] = {}
         self._waiting: Counter[AuditKind] = Counter()
-        self._of_client: Counter[tuple[AuditKind, str, str]] = Counter()
+        self._waiting_by_client: Counter[tuple[AuditKind, str, str]] = Counter()
         self._has_lines = asyncio.Event()
         self._reported_drops = 0
         self._has_failed = False
@@ -75,33 +75,33 @@ class AuditLog:
         event = event.bounded()
         if (same := self._repeatable.get(event)) is not None:
             same.count += 1
-        elif self._waiting[kind] >= self._room_for(event):
+        elif self._waiting[kind] >= self._limit_for(event):
             self.counters.dropped += 1
         else:
             line = _WaitingLine(event, self._clock.wall_ms())
             self._lines.append(line)
             self._waiting[kind] += 1
-            self._of_client[_client_of(event)] += 1
+            self._waiting_by_client[_client_of(event)] += 1
             if kind in FREQUENT:
                 self._repeatable[event] = line
             self._has_lines.set()
 
-    def _room_for(self, event: AuditEvent) -> int:
+    def _limit_for(self, event: AuditEvent) -> int:
         if event.event not in FREQUENT:
             return CHANGES_MAX
-        return FREQUENT_MAX + (RESERVE_MAX if self._of_client[_client_of(event)] < RESERVE_OF_CLIENT else 0)
+        return FREQUENT_MAX + (RESERVE_MAX if self._waiting_by_client[_client_of(event)] < RESERVE_PER_CLIENT else 0)
 
-    async def run_audit_writer(self) -> None:
+    async def run(self) -> None:
         """Write the events until cancelled."""
         while True:
             await self._has_lines.wait()
             await self.flush_events()
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(FLUSH_INTERVAL_S)
 
     async def flush_briefly(self) -> None:
         """Write the waiting events, but give up after a second. They then keep waiting."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(BRIEFLY_S):
+            async with asyncio.timeout(BRIEF_FLUSH_TIMEOUT_S):
                 await self.flush_events()
 
     async def flush_events(self) -> None:
@@ -147,7 +147,7 @@ class AuditLog:
         await sink.write_lines([self._encoded(line) for line in oldest])
         del self._lines[: len(oldest)]
         self._waiting.subtract(line.event.event for line in oldest)
-        self._of_client -= Counter(_client_of(line.event) for line in oldest)
+        self._waiting_by_client -= Counter(_client_of(line.event) for line in oldest)
 
     def _encoded(self, line: _WaitingLine) -> bytes:
         time = datetime.fromtimestamp(line.wall_ms / 1000, UTC).isoformat(timespec="milliseconds")

@@ -23,7 +23,7 @@ UNCONFIRMED = "unconfirmed: "
 
 
 def change_events(caller: Caller, request: q.ControllerRequest, reply: Reply | None) -> Iterator[AuditEvent]:
-    """Yield an event for each item that the controller has not refused. reply: None if the outcome is unknown."""
+    """Yield an event for each item that the controller has not refused. Without a reply, the outcome is unknown."""
     for kind, resource, detail in _changes(request, reply):
         yield AuditEvent.of_caller(kind, caller, resource=resource, detail=detail if reply else UNCONFIRMED + detail)
 
@@ -54,9 +54,9 @@ def _changes(request: q.ControllerRequest, reply: Reply | None) -> Iterator[tupl
 
 
 def _user_changes(request: q.AlterUserScramCredentials, reply: Reply | None) -> Iterator[tuple[AuditKind, str, str]]:
-    changed = {each.user for each in request.changes}
+    changed = {change.user for change in request.changes}
     if isinstance(reply, ScramCredentialsAltered):
-        changed = {each.user for each in reply.users if each.refusal is None}
+        changed = {result.user for result in reply.users if result.refusal is None}
     for change in request.changes:
         if change.user in changed:
             kind = AuditKind.CREDENTIAL_DELETED if change.credential is None else AuditKind.CREDENTIAL_SET

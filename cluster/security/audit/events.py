@@ -7,7 +7,7 @@ import msgspec
 from ottla.cluster.security.caller import Caller
 
 TEXT_LENGTH_MAX = 300
-"""Clients choose names and client ids, so longer ones are cut."""
+"""Clients choose names and client ids, so longer ones are truncated."""
 DETAIL_LENGTH_MAX = 4000
 """Enough for the longest ACL."""
 
@@ -58,7 +58,7 @@ class AuditEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         return cls(kind, caller.principal, caller.host, caller.listener, caller.client_id, **fields)
 
     def bounded(self) -> "AuditEvent":
-        """Return the event with all long texts cut."""
+        """Return the event with all long texts truncated."""
         long = {
             name: f"{text[:TEXT_LENGTH_MAX]}..."
             for name in ("principal", "client_id", "resource")

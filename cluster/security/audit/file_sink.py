@@ -14,7 +14,7 @@ class AuditFile:
     """Appends lines to a file that only its owner can read. A full file becomes NAME.1, the one before NAME.2."""
 
     def __init__(self, path: Path, max_bytes: int, kept_files: int) -> None:
-        """kept_files: the number of full files to keep. Raises OSError if the file cannot be written."""
+        """`kept_files` is the number of full files to keep. Raises OSError if the file cannot be written."""
         self._path = path
         self._max_bytes = max_bytes
         self._kept_files = kept_files
@@ -43,7 +43,7 @@ class AuditFile:
         with os.fdopen(os.open(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600), "ab") as file:
             size = os.fstat(file.fileno()).st_size
             if size and os.pread(file.fileno(), 1, size - 1) != b"\n":
-                # A crash or a full disk has cut the last line.
+                # A crash or a full disk has truncated the last line.
                 file.write(b"\n")
             file.write(data)
             file.flush()

@@ -57,14 +57,14 @@ class Authenticator:
     """Checks the SASL messages and `authorization` headers that one listener receives."""
 
     def __init__(self, settings: SaslSettings, node: NodeLogins, tokens: "TokenVerifier | None" = None) -> None:
-        """tokens: needed if the settings enable OAUTHBEARER."""
+        """`tokens` is needed if the settings enable OAUTHBEARER."""
         self.settings = settings
         self.sessions = node.sessions
         self.users = node.users
         self._node = node
         self._tokens = tokens
         self._checked = CheckedLogins()
-        has_passwords = any(each != OAUTHBEARER for each in settings.mechanisms)
+        has_passwords = any(mechanism != OAUTHBEARER for mechanism in settings.mechanisms)
         self.schemes = (BASIC,) * has_passwords + (BEARER,) * (tokens is not None)
         """The schemes of the `authorization` header that this listener accepts."""
 
@@ -95,7 +95,7 @@ class Authenticator:
             raise
 
     async def check_header(self, caller: Caller, connection: str, header: str) -> Login:
-        """Return the identity that an `authorization` header proves. connection: names the client's connection.
+        """Return the identity that an `authorization` header proves on the named connection.
 
         Only a header that has already succeeded on this connection skips the limits; otherwise the cache would let
         anybody test passwords without them. A proxy or a reused port gives a guesser the connection of somebody else,
@@ -143,7 +143,7 @@ class Authenticator:
     def _remember(self, caller: Caller, mechanism: str, connection: str, key: bytes, checked: CheckedLogin) -> None:
         if self._checked.find_login(connection, key) is None:
             self.report_login(caller._replace(principal=checked.login.principal), mechanism)
-        self._checked.keep_login(connection, key, checked)
+        self._checked.add_login(connection, key, checked)
 
     def report_login(self, caller: Caller, mechanism: str) -> None:
         """Write a successful login to the audit log."""

@@ -25,7 +25,7 @@ class CheckedLogins:
         """Return the result of the last check, if it is remembered."""
         return self._by_connection.get(connection, {}).get(credential)
 
-    def keep_login(self, connection: str, credential: bytes, checked: CheckedLogin) -> None:
+    def add_login(self, connection: str, credential: bytes, checked: CheckedLogin) -> None:
         """Remember a successful check."""
         logins = self._by_connection.setdefault(connection, {})
         self._count += credential not in logins

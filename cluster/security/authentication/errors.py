@@ -9,8 +9,9 @@ class LoginFailedError(OttlaError):
     code = ErrorCode.SASL_AUTHENTICATION_FAILED
 
     def __init__(self, message: str, *, reason: str = "", principal: str = "") -> None:
-        """reason: for the audit log, if it may know more than the client. principal: only of a user that exists,
-        because people type their password as the name by mistake.
+        """The audit log gets `reason`, which may say more than the client's `message`.
+
+        Give `principal` only for a user that exists, because people type their password as the name by mistake.
         """
         super().__init__(message)
         self.reason = reason or message

@@ -10,15 +10,13 @@ MECHANISMS = (SCRAM_SHA_256, SCRAM_SHA_512, PLAIN, OAUTHBEARER)
 
 
 class Login(NamedTuple):
-    """A client's proved identity.
-
-    user: the stored user whose deletion ends the session; "" for tokens and certificates. expires_ms: the end of the
-    credential in milliseconds since the epoch; None if it has no end.
-    """
+    """A client's proved identity."""
 
     principal: str
     user: str = ""
+    """The stored user whose deletion ends the session; empty for tokens and certificates."""
     expires_ms: int | None = None
+    """The end of the credential in milliseconds since the epoch; None if it has no end."""
 
     @classmethod
     def of_user(cls, user: str) -> "Login":
@@ -27,10 +25,11 @@ class Login(NamedTuple):
 
 
 class SaslStep(NamedTuple):
-    """The server's reply to one SASL message. login: None if the client must send another message."""
+    """The server's reply to one SASL message."""
 
     reply: bytes
     login: Login | None = None
+    """None if the client must send another message."""
 
 
 class SaslExchange(Protocol):

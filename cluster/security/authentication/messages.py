@@ -29,9 +29,9 @@ def sasl_name(escaped: str, mechanism: str) -> str:
     return escaped.replace("=2C", ",").replace("=3D", "=")
 
 
-def check_authorization_id(wanted: str, name: str) -> None:
+def check_authorization_id(authorization_id: str, name: str) -> None:
     """Raise LoginFailedError if a client asks to act as another user."""
-    if wanted not in ("", name):
+    if authorization_id not in ("", name):
         raise LoginFailedError("Authentication failed: the authorization id must be empty or equal to the user name")
 
 
@@ -50,11 +50,11 @@ def parse_oauthbearer(message: bytes) -> tuple[str, str]:
 
     Raises LoginFailedError.
     """
-    found = _OAUTHBEARER.fullmatch(text_of(message, "OAUTHBEARER"))
-    values = [each[5:] for each in found[2].split("\x01") if each.startswith("auth=")] if found else []
-    if found is None or len(values) != 1 or values[0][:7].lower() != "bearer ":
+    match = _OAUTHBEARER.fullmatch(text_of(message, "OAUTHBEARER"))
+    values = [pair[5:] for pair in match[2].split("\x01") if pair.startswith("auth=")] if match else []
+    if match is None or len(values) != 1 or values[0][:7].lower() != "bearer ":
         raise malformed("OAUTHBEARER")
-    return sasl_name(found[1] or "", "OAUTHBEARER"), values[0][7:].strip(" ")
+    return sasl_name(match[1] or "", "OAUTHBEARER"), values[0][7:].strip(" ")
 
 
 def parse_basic(credentials: str) -> tuple[str, bytes]:

@@ -24,20 +24,21 @@ _CLIENT_FINAL = re.compile(rf"(c=([^,]+),r=({_NONCE}){_EXTENSIONS}),p=([^,]+)")
 
 
 class _FirstRound(NamedTuple):
-    """The values that the client's final message must fit. messages: both first ones, as they are signed."""
+    """The values that the client's final message must fit."""
 
     user: str
     credential: ScramCredential
     gs2_header: str
     client_nonce: str
     messages: str
+    """The first messages of the client and of the server, as they are signed."""
 
 
 class ScramExchange:
     """One login with two messages from the client."""
 
     def __init__(self, mechanism: ScramMechanism, users: StoredUsers, server_nonce: str) -> None:
-        """server_nonce: random printable characters, new for each login."""
+        """`server_nonce` must consist of random printable characters, and be new for each login."""
         self._mechanism = mechanism
         self._users = users
         self._server_nonce = server_nonce
@@ -47,10 +48,10 @@ class ScramExchange:
         """Answer the first or the final message. Raises LoginFailedError, LoginUnavailableError."""
         name = self._mechanism.sasl_name
         pattern = _CLIENT_FIRST if self._first is None else _CLIENT_FINAL
-        found = pattern.fullmatch(text_of(message, name)) if len(message) <= MESSAGE_BYTES_MAX else None
-        if found is None:
+        match = pattern.fullmatch(text_of(message, name)) if len(message) <= MESSAGE_BYTES_MAX else None
+        if match is None:
             raise malformed(name)
-        return self._challenge(found) if self._first is None else self._verify(self._first, found)
+        return self._challenge(match) if self._first is None else self._verify(self._first, match)
 
     def _challenge(self, client_first: re.Match[str]) -> SaslStep:
         gs2_header, authorization_id, bare, escaped_user, client_nonce = client_first.groups("")

@@ -30,13 +30,13 @@ class OpenSessions:
         self._sessions: dict[SessionHolder, tuple[str, asyncio.TimerHandle | None]] = {}
         self._by_user: dict[str, dict[SessionHolder, None]] = {}
 
-    def open_session(self, holder: SessionHolder, login: Login, longest_ms: int = 0) -> int:
+    def open_session(self, holder: SessionHolder, login: Login, max_lifetime_ms: int = 0) -> int:
         """Begin or renew a session. Returns its lifetime in milliseconds. A lifetime of 0 is unlimited."""
         self.forget_session(holder)
-        lifetime_ms = longest_ms
+        lifetime_ms = max_lifetime_ms
         if login.expires_ms is not None:
             left_ms = max(login.expires_ms - self._clock.wall_ms(), 1)
-            lifetime_ms = min(left_ms, longest_ms or left_ms)
+            lifetime_ms = min(left_ms, max_lifetime_ms or left_ms)
         timer = None
         if lifetime_ms:
             loop = asyncio.get_running_loop()
@@ -56,9 +56,9 @@ class OpenSessions:
             if not self._by_user[user]:
                 del self._by_user[user]
 
-    def keep_users(self, users: Container[str]) -> None:
+    def retain_users(self, users: Container[str]) -> None:
         """End the sessions of all other stored users."""
-        for user in [each for each in self._by_user if each not in users]:
+        for user in [name for name in self._by_user if name not in users]:
             for holder in tuple(self._by_user[user]):
                 self.forget_session(holder)
                 holder.end_session("the user was deleted")

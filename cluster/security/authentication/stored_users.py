@@ -71,7 +71,9 @@ class StoredUsers:
     def credentials_digest(self, user: str) -> bytes:
         """Return a value that changes when a user's password is set or deleted."""
         credentials = sorted(self._metadata.image.scram_credentials.get(user, {}).items())
-        return hashlib.sha256(b"".join(each.salt + each.stored_key for _, each in credentials)).digest()
+        return hashlib.sha256(
+            b"".join(credential.salt + credential.stored_key for _, credential in credentials)
+        ).digest()
 
     def require_loaded(self) -> None:
         """Raise LoginUnavailableError until this node knows the users."""
@@ -85,8 +87,8 @@ class StoredUsers:
         self._seen = users
         self._version += 1
         counts = Counter(
-            (mechanism, _CredentialShape(each.iterations, len(each.salt)))
+            (mechanism, _CredentialShape(credential.iterations, len(credential.salt)))
             for credentials in islice(users.values(), SAMPLED_USERS)
-            for mechanism, each in credentials.items()
+            for mechanism, credential in credentials.items()
         )
-        self._shapes = dict(sorted(counts, key=lambda found: (counts[found], found)))
+        self._shapes = dict(sorted(counts, key=lambda shape: (counts[shape], shape)))

@@ -19,7 +19,7 @@ from ottla.common.node_log import get_logger
 log = get_logger("security")
 
 DOCUMENT_BYTES_MAX = 1 << 20
-FETCH_S = 5.0
+FETCH_TIMEOUT_S = 5.0
 
 
 class TokenVerifier:
@@ -59,7 +59,7 @@ class TokenVerifier:
             if self._clock.now_s() < self._next_read_s:
                 return
             try:
-                async with asyncio.timeout(FETCH_S):
+                async with asyncio.timeout(FETCH_TIMEOUT_S):
                     keys = await asyncio.to_thread(read_key_set, self._settings.jwks_url)
             except (OSError, ValueError, HTTPException) as error:
                 if not self._has_failed:
@@ -112,8 +112,8 @@ def read_key_set(url: str) -> Mapping[str, SigningKey]:
 
 def _download(server: str, target: str) -> bytes:
     """Redirects are not followed: they could lead to a server without TLS."""
-    ends_s = real_time.monotonic() + FETCH_S
-    with closing(HTTPSConnection(server, timeout=FETCH_S, context=ssl.create_default_context())) as connection:
+    ends_s = real_time.monotonic() + FETCH_TIMEOUT_S
+    with closing(HTTPSConnection(server, timeout=FETCH_TIMEOUT_S, context=ssl.create_default_context())) as connection:
         connection.request("GET", target, headers={"Accept": "application/json"})
         with connection.getresponse() as response:
             if response.status != 200:

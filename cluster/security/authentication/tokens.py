@@ -23,7 +23,7 @@ TOKEN_BYTES_MAX = 1 << 20
 SUBJECT_LENGTH_MAX = 255
 RSA_BITS_MIN = 2048
 KEYS_MAX = 100
-LATEST_S = 1 << 40
+EXPIRY_MAX_S = 1 << 40
 """A later expiry counts as this one, so that timers and Kafka's 64-bit fields can hold it."""
 
 SigningKey = RSAKey | ECKey
@@ -108,7 +108,7 @@ def validate_token(token: str, keys: Mapping[str, SigningKey], settings: TokenSe
     subject = claims.get(settings.subject_claim)
     if not (isinstance(subject, str) and 0 < len(subject) <= SUBJECT_LENGTH_MAX and subject.isprintable()):
         raise InvalidTokenError(f"its claim {settings.subject_claim} is not a name")
-    return Login(f"User:{subject}", expires_ms=int((min(claims["exp"], LATEST_S) + settings.clock_skew_s) * 1000))
+    return Login(f"User:{subject}", expires_ms=int((min(claims["exp"], EXPIRY_MAX_S) + settings.clock_skew_s) * 1000))
 
 
 def _check_claims(claims: dict[str, Any], settings: TokenSettings, wall_ms: int) -> None:

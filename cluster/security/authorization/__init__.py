@@ -1,1 +1,4 @@
-"""Decides which requests a caller may send: the table of required rights, and the ACLs."""
+"""Decides which requests a caller may send.
+
+Start with `requirements.py`, the table of required rights. `acl_rules.py` evaluates the ACLs.
+"""

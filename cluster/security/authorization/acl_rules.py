@@ -36,11 +36,12 @@ class AccessQuestion(NamedTuple):
 
 
 class AccessDecision(NamedTuple):
-    """The answer to a question. acl: the one that decides; None if a setting or the default does."""
+    """The answer to an `AccessQuestion`."""
 
     allowed: bool
     reason: str
     acl: Acl | None = None
+    """The ACL that decides; None if a setting or the default does."""
 
 
 NO_ACL_ALLOWS = AccessDecision(False, "no ACL allows it")
@@ -79,8 +80,8 @@ class AclRules:
                 covering = self.patterns_for(pattern.kind, pattern.name)
                 if pattern.pattern_type is PatternType.PREFIXED:
                     # A literal name leaves the longer names with this prefix.
-                    covering = [each for each in covering if each.pattern_type is PatternType.PREFIXED]
-                if not any(entry in self.acls[each] for each in covering for entry in denying):
+                    covering = [candidate for candidate in covering if candidate.pattern_type is PatternType.PREFIXED]
+                if not any(entry in self.acls[candidate] for candidate in covering for entry in denying):
                     return True
         return False
 
@@ -90,11 +91,13 @@ class AclRules:
         candidates += [(kind, PatternType.PREFIXED, name[:size]) for size in self._prefix_sizes if size <= len(name)]
         if name != WILDCARD:
             candidates.append((kind, PatternType.LITERAL, WILDCARD))
-        return [ResourcePattern(*each) for each in candidates if each in self.acls]
+        return [ResourcePattern(*candidate) for candidate in candidates if candidate in self.acls]
 
     @cached_property
     def _prefix_sizes(self) -> Sequence[int]:
-        return sorted({len(each.name) for each in self.acls if each.pattern_type is PatternType.PREFIXED}, reverse=True)
+        return sorted(
+            {len(pattern.name) for pattern in self.acls if pattern.pattern_type is PatternType.PREFIXED}, reverse=True
+        )
 
 
 def _entries(question: AccessQuestion, permission: Permission) -> Iterator[tuple[str, str, Operation, Permission]]:

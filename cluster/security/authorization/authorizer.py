@@ -12,7 +12,7 @@ _CODES = {
     ResourceKind.CLUSTER: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
     ResourceKind.TRANSACTIONAL_ID: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 }
-NAME_SHOWN = 300
+SHOWN_CHARS = 300
 
 
 class AuthorizationError(OttlaError):
@@ -25,7 +25,7 @@ class AuthorizationError(OttlaError):
     @classmethod
     def of_operation(cls, caller: Caller, operation: Operation, kind: ResourceKind, name: str) -> "AuthorizationError":
         """Return the error for a resource that the caller has named. It does not show whether the resource exists."""
-        resource = "the cluster" if kind is ResourceKind.CLUSTER else f"{kind.name.lower()} {name[:NAME_SHOWN]!r}"
+        resource = "the cluster" if kind is ResourceKind.CLUSTER else f"{kind.name.lower()} {name[:SHOWN_CHARS]!r}"
         return cls(
             kind,
             f"{caller.principal} from {caller.host} may not {operation.name} {resource}: ask an administrator for an "
@@ -37,7 +37,7 @@ class AuthorizationError(OttlaError):
         """Return the error for a topic of a group. It does not name the topic, which the caller may not know."""
         return cls(
             ResourceKind.TOPIC,
-            f"{caller.principal} from {caller.host} lacks a right for a topic of group {group[:NAME_SHOWN]!r}: ask an "
+            f"{caller.principal} from {caller.host} lacks a right for a topic of group {group[:SHOWN_CHARS]!r}: ask an "
             "administrator for an ACL that allows it",
         )
 
@@ -93,13 +93,10 @@ class AllowAll:
         """Allow the request."""
 
     def allows(self, caller: Caller, request: str, kind: ResourceKind, name: str) -> bool:  # noqa: ARG002
-        """Return True."""
         return True
 
     def allows_any(self, caller: Caller, request: str, kind: ResourceKind) -> bool:  # noqa: ARG002
-        """Return True."""
         return True
 
     def permitted_operations(self, caller: Caller, kind: ResourceKind, name: str, operations: int) -> int:  # noqa: ARG002
-        """Return all of the operations."""
         return operations

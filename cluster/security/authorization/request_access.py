@@ -17,11 +17,12 @@ OPERATIONS_OMITTED = -(2**31)
 
 
 class RequestAccess(NamedTuple):
-    """Checks the resources of one request. request: its row in the table of required rights."""
+    """Checks the resources of one request."""
 
     authorizer: Authorizer
     caller: Caller
     request: str
+    """The request's row in the table of required rights."""
 
     def as_request(self, request: str) -> "RequestAccess":
         """Return the caller's access for a part of the response that needs the rights of another request."""

@@ -14,13 +14,12 @@ TRANSACTIONAL_ID = ResourceKind.TRANSACTIONAL_ID
 
 
 class Requirement(NamedTuple):
-    """The rights for one request: an operation for each resource of these types that it concerns.
-
-    A request without rights is free. note: details, for the documentation.
-    """
+    """The rights that one request needs."""
 
     rights: Mapping[ResourceKind, Operation]
+    """An operation for each resource of these types that the request concerns. Without any, it is free."""
     note: str = ""
+    """Details for the documentation."""
 
 
 INTERNAL_CHANGE = "ChangeInternalTopic"

@@ -29,19 +29,21 @@ NEEDS_CLUSTER_RIGHT = AccessDecision(False, f"{DELAYS_TOPIC} has records of all 
 
 
 class Denial(NamedTuple):
-    """A denied request, for the audit log. request: its row in the table of required rights."""
+    """A denied request, for the audit log."""
 
     caller: Caller
     request: str
+    """The request's row in the table of required rights."""
     question: AccessQuestion
     decision: AccessDecision
 
 
 class AccessExplanation(NamedTuple):
-    """A decision for an administrator. related: the principal's other ACLs for the resource."""
+    """A decision, explained for an administrator."""
 
     decision: AccessDecision
     related: tuple[Acl, ...]
+    """The principal's other ACLs for the resource."""
 
 
 def is_broker(caller: Caller) -> bool:
@@ -74,7 +76,7 @@ class StandardAuthorizer:
         self._allow_if_no_acl = allow_if_no_acl
         self._loaded = False
         self._rules = AclRules(metadata.image.acls, allow_if_no_acl=allow_if_no_acl)
-        self._answers: dict[tuple[str, str, Operation, ResourceKind, str | None], bool] = {}
+        self._cache: dict[tuple[str, str, Operation, ResourceKind, str | None], bool] = {}
         self._reported: AccessQuestion | None = None
         self._reported_s = 0.0
 
@@ -115,8 +117,8 @@ class StandardAuthorizer:
 
     def permitted_operations(self, caller: Caller, kind: ResourceKind, name: str, operations: int) -> int:
         """Return those of the operations that the caller may perform, as bits."""
-        wanted = (each for each in Operation if operations >> each & 1)
-        return sum(1 << each for each in wanted if self._is_allowed(caller, each, kind, name))
+        requested = (operation for operation in Operation if operations >> operation & 1)
+        return sum(1 << operation for operation in requested if self._is_allowed(caller, operation, kind, name))
 
     def explain_access(self, question: AccessQuestion) -> AccessExplanation:
         """Return a decision with its reason. Raises NotCaughtUpError."""
@@ -133,21 +135,21 @@ class StandardAuthorizer:
         return AccessExplanation(decision, tuple(islice(related, RELATED_MAX)))
 
     def _is_allowed(self, caller: Caller, operation: Operation, kind: ResourceKind, name: str | None) -> bool:
-        """name: None for any resource of the type."""
+        """Answer from the cache if possible. Without a name, one allowed resource of the type is enough."""
         principal = caller.principal
         if principal in self._super_users or (not caller.listener and is_broker(caller)):
             return True
         key = (principal, caller.host, operation, kind, name)
-        allowed = self._answers.get(key) if self._rules.acls is self._metadata.image.acls else None
+        allowed = self._cache.get(key) if self._rules.acls is self._metadata.image.acls else None
         if allowed is not None:
             return allowed
         rules = self._newest_rules()
         question = AccessQuestion(principal, caller.host, operation, kind, name or "")
         allowed = rules.allows_some_name(question) if name is None else _decide(rules, question).allowed
         if len(question.name) <= CACHED_NAME_MAX:
-            if len(self._answers) >= CACHED_MAX:
-                self._answers.clear()
-            self._answers[key] = allowed
+            if len(self._cache) >= CACHED_MAX:
+                self._cache.clear()
+            self._cache[key] = allowed
         return allowed
 
     def _newest_rules(self) -> AclRules:
@@ -156,7 +158,7 @@ class StandardAuthorizer:
         acls = self._metadata.image.acls
         if self._rules.acls is not acls:
             self._rules = AclRules(acls, allow_if_no_acl=self._allow_if_no_acl)
-            self._answers.clear()
+            self._cache.clear()
         return self._rules
 
     def _report(self, caller: Caller, request: str, question: AccessQuestion) -> None:

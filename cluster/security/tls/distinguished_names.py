@@ -20,7 +20,7 @@ _KEYWORDS = {
 }
 # By DER tag: UTF8String, PrintableString, T61String, IA5String, GeneralString, BMPString.
 _ENCODINGS = {0x0C: "utf-8", 0x13: "ascii", 0x14: "latin-1", 0x16: "ascii", 0x1B: "ascii", 0x1E: "utf-16-be"}
-_ESCAPES = {ord(each): f"\\{each}" for each in ',=+<>#;"\\'} | {0: "\\00"}
+_ESCAPES = {ord(char): f"\\{char}" for char in ',=+<>#;"\\'} | {0: "\\00"}
 _ESCAPED_AT_THE_ENDS = " \r"
 _VERSION_TAG = 0xA0
 _SUBJECT_INDEX = 4
@@ -36,7 +36,7 @@ class _DerElement(NamedTuple):
 def subject_of(tbs_certificate: bytes) -> str:
     """Return the subject in the signed part of a certificate. Raises ValueError if that is not valid DER."""
     (signed,) = _elements(tbs_certificate)
-    fields = [each for each in _elements(signed.content) if each.tag != _VERSION_TAG]
+    fields = [element for element in _elements(signed.content) if element.tag != _VERSION_TAG]
     if len(fields) <= _SUBJECT_INDEX:
         raise ValueError("the certificate has no subject")
     return format_name(fields[_SUBJECT_INDEX].whole)
@@ -45,7 +45,7 @@ def subject_of(tbs_certificate: bytes) -> str:
 def format_name(name: bytes) -> str:
     """Return a DER-encoded name as text, the last part first. Raises ValueError."""
     (sequence,) = _elements(name)
-    parts = ["+".join(map(_attribute, _elements(each.content))) for each in _elements(sequence.content)]
+    parts = ["+".join(map(_attribute, _elements(element.content))) for element in _elements(sequence.content)]
     return ",".join(reversed(parts))
 
 
@@ -58,7 +58,7 @@ def _attribute(pair: _DerElement) -> str:
     text = value.content.decode(encoding, errors="replace").translate(_ESCAPES)
     begin = len(text) - len(text.lstrip(_ESCAPED_AT_THE_ENDS))
     end = len(text.rstrip(_ESCAPED_AT_THE_ENDS))
-    return f"{keyword}=" + "".join(each if begin <= at < end else f"\\{each}" for at, each in enumerate(text))
+    return f"{keyword}=" + "".join(char if begin <= at < end else f"\\{char}" for at, char in enumerate(text))
 
 
 def _dotted(identifier: bytes) -> str:

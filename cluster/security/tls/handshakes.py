@@ -20,7 +20,7 @@ from ottla.common.node_log import get_logger
 
 log = get_logger("tls")
 
-HANDSHAKE_S = 10.0
+HANDSHAKE_TIMEOUT_S = 10.0
 PENDING_MAX = 2048
 """Unfinished handshakes of one listener. Above it, the oldest one of the address with the most is closed."""
 READ_BYTES = 8 << 10
@@ -62,13 +62,13 @@ class TlsAcceptor:
         self._waiting = FairShares[TlsConnection]()
         self._spent_s = 0.0
         self._pause: asyncio.TimerHandle | None = None
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
 
     def handshake_began(self, connection: "TlsConnection") -> None:
         """Count a new connection, and close another if there are too many."""
         self._pending.add_item(connection.address, connection)
         if self._pending.total > PENDING_MAX:
-            self._pending.oldest_of_largest_share().give_up(f"more than {PENDING_MAX} handshakes at once")
+            self._pending.oldest_of_largest_share().abort_handshake(f"more than {PENDING_MAX} handshakes at once")
 
     def handshake_ended(self, connection: "TlsConnection") -> None:
         """Forget a connection that is established or closed."""
@@ -78,17 +78,17 @@ class TlsAcceptor:
     def handshake_failed(self, host: str, reason: str) -> None:
         """Count and log a failure."""
         self.identity.counters.failed_handshakes += 1
-        self._lines.write(
+        self._limited_log.write(
             logging.WARNING, "TLS handshake failed", listener=self.identity.name, peer=host, reason=reason
         )
 
-    def ask_turn(self, connection: "TlsConnection") -> None:
+    def schedule_handshake(self, connection: "TlsConnection") -> None:
         """Continue a handshake that has received data: now, or after the pause. Waiting addresses take turns."""
         self._waiting.add_item(connection.address, connection)
         if self._pause is None:
-            self._give_turns()
+            self._run_handshakes()
 
-    def _give_turns(self) -> None:
+    def _run_handshakes(self) -> None:
         self._pause = None
         while self._waiting.total and self._spent_s < BURST_S:
             connection = self._waiting.next_in_turn()
@@ -97,13 +97,13 @@ class TlsAcceptor:
             connection.continue_handshake()
             self._spent_s += perf_counter() - began_s
         if self._spent_s >= BURST_S:
-            self._pause = asyncio.get_running_loop().call_later(self._spent_s, self._give_turns)
+            self._pause = asyncio.get_running_loop().call_later(self._spent_s, self._run_handshakes)
             self._spent_s = 0.0
 
     def abort_handshakes(self) -> None:
         """Close all connections that are not established: the listener stops."""
         for connection in self._pending.all_items():
-            connection.give_up("")
+            connection.abort_handshake("")
 
 
 class TlsConnection(asyncio.BufferedProtocol):
@@ -125,8 +125,8 @@ class TlsConnection(asyncio.BufferedProtocol):
         self._socket = cast("asyncio.Transport", transport)
         self.host = (transport.get_extra_info("peername") or ("",))[0]
         self.address = limited_address(self.host)
-        reason = f"it took more than {HANDSHAKE_S:g} s"
-        self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_S, self.give_up, reason)
+        reason = f"it took more than {HANDSHAKE_TIMEOUT_S:g} s"
+        self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, self.abort_handshake, reason)
         self._acceptor.handshake_began(self)
 
     def get_buffer(self, _sizehint: int) -> memoryview:
@@ -149,7 +149,7 @@ class TlsConnection(asyncio.BufferedProtocol):
             self._transport.decrypt()
         else:
             self._socket.pause_reading()
-            self._acceptor.ask_turn(self)
+            self._acceptor.schedule_handshake(self)
 
     def continue_handshake(self) -> None:
         """Process the received messages of the handshake."""
@@ -199,8 +199,8 @@ class TlsConnection(asyncio.BufferedProtocol):
         except OSError:
             self._socket.abort()
 
-    def give_up(self, reason: str) -> None:
-        """Close a connection that is not established. reason: for the log, unless it is empty."""
+    def abort_handshake(self, reason: str) -> None:
+        """Close a connection that is not established, and log the reason unless it is empty."""
         if reason and not self._refused:
             self._acceptor.handshake_failed(self.host, reason)
         self._end_handshake()

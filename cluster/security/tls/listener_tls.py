@@ -32,14 +32,15 @@ KNOWN_CLIENTS_MAX = 1024
 
 
 class CertifiedClient(NamedTuple):
-    """The owner of a client certificate. expires_s: seconds since the epoch."""
+    """The owner of a client certificate."""
 
     principal: str
     expires_s: float
+    """When the certificate expires, in seconds since the epoch."""
 
 
 class LoadedTls(NamedTuple):
-    """One version of a listener's settings and certificates. clients: a cache by certificate."""
+    """One version of a listener's settings and certificates."""
 
     settings: TlsSettings
     texts: PemTexts
@@ -47,13 +48,14 @@ class LoadedTls(NamedTuple):
     context: ssl.SSLContext
     mapper: PrincipalMapper
     clients: dict[bytes, CertifiedClient]
+    """Caches the owners of client certificates, by their DER."""
 
 
 class ListenerTls:
     """Encrypts the connections of one listener, and identifies clients by their certificates."""
 
     def __init__(self, name: str, settings: TlsSettings, *, is_grpc: bool = False) -> None:
-        """name: that of the listener. is_grpc: whether to negotiate HTTP/2. Raises ConfigurationError."""
+        """Load the certificates of the listener `name`. With `is_grpc`, negotiate HTTP/2. Raises ConfigurationError."""
         self.name = name
         self.counters = TlsCounters()
         self.on_renewal: Callbacks[str, str] = Callbacks()
@@ -109,19 +111,19 @@ class ListenerTls:
         The expiry is checked again, because a connection can outlive its certificate.
         """
         clients = self._loaded.clients
-        found = clients.get(certificate)
-        if found is None:
+        client = clients.get(certificate)
+        if client is None:
             try:
                 parsed = x509.load_der_x509_certificate(certificate)
-                found = CertifiedClient(self._identify(parsed), expiry_s(parsed))
+                client = CertifiedClient(self._identify(parsed), expiry_s(parsed))
             except (ValueError, x509.InvalidVersion):
                 raise CertificateError("the client's certificate is not valid DER") from None
             if len(clients) >= KNOWN_CLIENTS_MAX:
                 del clients[next(iter(clients))]
-            clients[certificate] = found
-        if real_time.time() > found.expires_s:
-            raise CertificateError(f"the certificate of {found.principal} has expired: renew it and connect again")
-        return found
+            clients[certificate] = client
+        if real_time.time() > client.expires_s:
+            raise CertificateError(f"the certificate of {client.principal} has expired: renew it and connect again")
+        return client
 
     def _identify(self, certificate: x509.Certificate) -> str:
         principal = self._loaded.mapper.principal_of(subject_of(certificate.tbs_certificate_bytes))
@@ -188,7 +190,7 @@ class ListenerTls:
         now_s = real_time.time()
         for kind, certificates in (("certificate", loaded.material.chain), ("ca", loaded.material.trusted)):
             # A bundle may contain CAs that expired long ago.
-            valid = [each for each in map(expiry_s, certificates) if each >= now_s]
+            valid = [expires_s for expires_s in map(expiry_s, certificates) if expires_s >= now_s]
             if valid:
                 self.counters.expiry_s[kind] = min(valid)
             else:

@@ -35,7 +35,10 @@ class PeerTls(ListenerTls):
         return str(PeerName(self._cluster, node_id))
 
     def check_claim(self, principal: str, node_id: int) -> str | None:
-        """Return the reason to refuse a caller that claims this id, or None. principal: its certificate's nodes."""
+        """Return the reason to refuse a caller that claims this id, or None.
+
+        `principal` lists the nodes that the caller's certificate names.
+        """
         if self.name_of(node_id) in principal.split():
             return None
         return f"the caller claims to be node {node_id}, but its certificate is for {principal}"
@@ -75,10 +78,10 @@ class PeerTls(ListenerTls):
         names = alternative_names(loaded.material.chain[0])
         own = next((peer for peer in peer_names_in(names) if peer.node_id == self._node_id), None)
         if own is None or self._cluster not in ("", own.cluster):
-            wanted = PeerName(self._cluster or "<cluster>", self._node_id)
+            expected = PeerName(self._cluster or "<cluster>", self._node_id)
             raise CertificateError(
-                f"the certificate in {texts.chain.origin} must have the subject alternative name {wanted} and that of "
-                f"no node of another host; it has {', '.join(names) or 'none'}. For a host with several nodes, "
+                f"the certificate in {texts.chain.origin} must have the subject alternative name {expected} and that "
+                f"of no node of another host; it has {', '.join(names) or 'none'}. For a host with several nodes, "
                 f"`ottla certs create --nodes-per-host` adds the names"
             )
         try:
@@ -111,8 +114,11 @@ def _client_context(material: KeyMaterial) -> ssl.SSLContext:
 
 def _connect_in_memory(client: ssl.SSLContext, server: ssl.SSLContext, name: str) -> None:
     """Run a handshake of the node with itself. Raises SSLError."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = client.wrap_bio(back, there, server_hostname=name), server.wrap_bio(there, back, server_side=True)
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = (
+        client.wrap_bio(to_client, to_server, server_hostname=name),
+        server.wrap_bio(to_server, to_client, server_side=True),
+    )
     for end in ends * HANDSHAKE_ROUNDS:
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()

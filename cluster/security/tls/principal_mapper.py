@@ -50,7 +50,7 @@ class _MappingRule:
         name, copied, start = "", 0, 0
         while start <= len(subject) and (match := self._pattern.search(subject, start)):
             name += subject[copied : match.start()]
-            name += "".join(each if isinstance(each, str) else match[each] or "" for each in self._pieces)
+            name += "".join(piece if isinstance(piece, str) else match[piece] or "" for piece in self._pieces)
             copied = match.end()
             start = copied if match[0] else copied + 1
         name += subject[copied:]
@@ -66,14 +66,14 @@ class PrincipalMapper:
         """None is DEFAULT: the subject itself."""
         rules, at = rules.strip() or "DEFAULT", 0
         while at < len(rules):
-            found = _RULE.match(rules, at)
-            if found is None:
+            match = _RULE.match(rules, at)
+            if match is None:
                 raise CertificateError(f"{KEY}: {rules[at:]!r} is neither DEFAULT nor RULE:pattern/replacement/[LU]")
             try:
-                self._rules.append(None if found[1] is None else _MappingRule(*found.groups()))
+                self._rules.append(None if match[1] is None else _MappingRule(*match.groups()))
             except (re.error, OverflowError) as error:
-                raise CertificateError(f"{KEY}: {found[0].strip(' ,')!r} is invalid: {error}") from None
-            at = found.end()
+                raise CertificateError(f"{KEY}: {match[0].strip(' ,')!r} is invalid: {error}") from None
+            at = match.end()
 
     def principal_of(self, subject: str) -> str:
         """Return `User:` and the name. Raises CertificateError if no rule matches, or if the name is empty."""

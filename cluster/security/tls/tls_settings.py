@@ -77,4 +77,4 @@ class TlsSettings(Struct, frozen=True, kw_only=True, rename=lambda name: name.re
     def pem_sources(self) -> PemSources:
         """Return where the key and the certificates are. Raises CertificateError."""
         fields = msgspec.structs.fields(TlsSettings)
-        return PemSources({each.encode_name: getattr(self, each.name) for each in fields})
+        return PemSources({field.encode_name: getattr(self, field.name) for field in fields})

@@ -43,7 +43,7 @@ class TlsTransport(asyncio.Transport):
         scratch: memoryview,
         principal: str,
     ) -> None:
-        """scratch: a buffer that all connections share. principal: that of the client's certificate."""
+        """All connections share the buffer `scratch`. `principal` is that of the client's certificate."""
         super().__init__()
         self.principal = principal
         self._socket = socket
@@ -193,7 +193,7 @@ class TlsTransport(asyncio.Transport):
         self._socket.set_write_buffer_limits(high, low)
 
     def can_write_eof(self) -> bool:
-        """Return False."""
+        """Return False: TLS has no half-open connections here."""
         return False
 
     def is_closing(self) -> bool:

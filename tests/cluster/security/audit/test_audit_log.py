@@ -45,7 +45,7 @@ async def test_a_flood_while_the_sink_fails_is_counted_and_displaces_no_change()
     sink.error = OSError("the disk is full")
     audit = AuditLog(7, SetClock(wall=0), sink)
     async with asyncio.TaskGroup() as tasks:
-        writing = tasks.create_task(audit.run_audit_writer())
+        writing = tasks.create_task(audit.run())
         for number in range(FREQUENT_MAX + 50):
             audit.record_event(denied(str(number)))
         await asyncio.sleep(5)
@@ -147,7 +147,7 @@ async def test_a_flood_of_one_client_does_not_hide_another() -> None:
     audit.record_event(AuditEvent.of_caller(AuditKind.LOGIN, ANYBODY._replace(principal="User:admin")))
     await audit.flush_events()
     assert "User:admin" in [each.get("principal") for each in sink.lines]
-    assert not audit._of_client
+    assert not audit._waiting_by_client
 
 
 def test_a_name_cannot_control_the_terminal_of_a_reader() -> None:
@@ -155,7 +155,7 @@ def test_a_name_cannot_control_the_terminal_of_a_reader() -> None:
         sink = Mock(write_lines=AsyncMock())
         audit = AuditLog(7, SetClock(wall=0), sink)
         async with asyncio.TaskGroup() as tasks:
-            writing = tasks.create_task(audit.run_audit_writer())
+            writing = tasks.create_task(audit.run())
             audit.record_event(denied("e\x9b31m\u202e\x7f"))
             await asyncio.sleep(5)
             writing.cancel()

@@ -66,7 +66,7 @@ class LoginsLab:
 
     def set_users(self, **passwords: str) -> None:
         self.metadata.image = image_of(**passwords)
-        self.node.sessions.keep_users(passwords)
+        self.node.sessions.retain_users(passwords)
 
     async def audited(self) -> list[dict[str, Any]]:
         await self.node.audit.flush_events()

@@ -144,7 +144,7 @@ def test_the_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     authorizer = loaded(MetadataCache())
     for name in (*map(str, range(25)), "x" * 256):
         authorizer.allows(ANYBODY, "Fetch", TOPIC, name)
-    assert [key[-1] for key in authorizer._answers] == ["20", "21", "22", "23", "24"]
+    assert [key[-1] for key in authorizer._cache] == ["20", "21", "22", "23", "24"]
 
 
 @pytest.mark.parametrize("is_administrator", [False, True])

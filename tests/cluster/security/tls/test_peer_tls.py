@@ -182,7 +182,7 @@ def test_nodes_in_adjacent_steps_of_the_migration_talk(certs: CertificateFolder,
 
 def test_one_address_cannot_hold_all_handshakes(certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handshakes, "PENDING_MAX", 4)
-    monkeypatch.setattr(handshakes, "HANDSHAKE_S", 10 * LIMIT_S)
+    monkeypatch.setattr(handshakes, "HANDSHAKE_TIMEOUT_S", 10 * LIMIT_S)
 
     async def run() -> None:
         async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, _), AsyncExitStack() as stack:

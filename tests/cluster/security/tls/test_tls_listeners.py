@@ -272,14 +272,14 @@ async def test_unfinished_handshakes_are_limited_in_number_and_time(
 ) -> None:
     async with kafka(secured(certs, "KAFKA")) as listener:
         monkeypatch.setattr(handshakes, "PENDING_MAX", 3)
-        monkeypatch.setattr(handshakes, "HANDSHAKE_S", 2 * LIMIT_S)
+        monkeypatch.setattr(handshakes, "HANDSHAKE_TIMEOUT_S", 2 * LIMIT_S)
         patient = await asyncio.open_connection(HOST, listener.port, local_addr=("127.0.0.2", 0))
         flood = [await asyncio.open_connection(HOST, listener.port) for _ in range(5)]
         for reader, _ in flood[:3]:
             assert await reader.read() == b""
         assert await principal(listener.port, client_context(certs.ca)) == "User:ANONYMOUS"
         assert not patient[0].at_eof()
-        monkeypatch.setattr(handshakes, "HANDSHAKE_S", 0.01)
+        monkeypatch.setattr(handshakes, "HANDSHAKE_TIMEOUT_S", 0.01)
         async with connection(listener.port, None) as (reader, _):
             assert await reader.read() == b""
         for _, writer in (patient, *flood):
@@ -304,7 +304,7 @@ def test_handshakes_pause_after_their_share_of_the_event_loop_and_addresses_take
         asked: list[Any] = [Handshake() for _ in range(10)]
         asked[-1].address = "127.0.0.2"
         for each in asked:
-            acceptor.ask_turn(each)
+            acceptor.schedule_handshake(each)
         assert done == asked[:3]
         await until(lambda: len(done) == len(asked))
         assert done == [*asked[:4], asked[-1], *asked[4:-1]]
