@@ -16,8 +16,9 @@ NO_LIMIT = 1 << 60
 
 
 def memory_limit(own: Path = OWN, root: Path = ROOT) -> int | None:
-    """Return the limit in bytes; None if there is none. own: the kernel's list of the process's groups; root: their
-    directory.
+    """Return the limit in bytes; None if there is none.
+
+    `own` is the kernel's list of the process's groups, and `root` is their directory.
     """
     limits = [
         limit

@@ -17,5 +17,5 @@ class DynamicConfig:
 
     def value(self, key: str) -> Any:
         """Return the current value of a broker key."""
-        found = config_layers(self._metadata.image, node_id=self._node_id, static=self._static)
-        return broker_value(found, key)
+        layers = config_layers(self._metadata.image, node_id=self._node_id, static=self._static)
+        return broker_value(layers, key)

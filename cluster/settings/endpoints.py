@@ -12,10 +12,11 @@ CONTROL_PORT_OFFSET = 1000
 
 
 class Endpoint(NamedTuple):
-    """A named address. host: an IPv6 address is in brackets."""
+    """The named address of a listener."""
 
     name: str
     host: str
+    """A name or an IP address. An IPv6 address is in brackets."""
     port: int
 
     @property
@@ -42,7 +43,7 @@ class Endpoint(NamedTuple):
 def parse_endpoints(key: str, text: str) -> dict[str, Endpoint]:
     """Parse `NAME://host:port,...`. Raises ConfigurationError with the invalid part."""
     endpoints: dict[str, Endpoint] = {}
-    for part in filter(None, (each.strip() for each in text.split(","))):
+    for part in filter(None, (item.strip() for item in text.split(","))):
         name, separator, address = part.partition("://")
         host, _, port = address.rpartition(":")
         if not separator or not port.isdigit() or int(port) > 65535:
@@ -63,10 +64,10 @@ def parse_endpoints(key: str, text: str) -> dict[str, Endpoint]:
 
 def listeners(config: NodeConfig) -> dict[str, Endpoint]:
     """Return the listeners to bind. Raises ConfigurationError."""
-    found = parse_endpoints("listeners", config.listeners)
-    if PEER not in found:
+    endpoints = parse_endpoints("listeners", config.listeners)
+    if PEER not in endpoints:
         raise ConfigurationError(f"listeners: {config.listeners!r} has no PEER://host:port for the other nodes")
-    return found
+    return endpoints
 
 
 def control_port(config: NodeConfig) -> int:
@@ -102,17 +103,17 @@ def advertised(config: NodeConfig, bound_ports: dict[str, int], host_name: str) 
     endpoints = parse_endpoints("advertised.listeners", config.advertised_listeners)
     peer_name = _own_name(config) or host_name
     client_name = host_name if is_loopback(peer_name) else peer_name
-    found = {}
+    addresses = {}
     for name, endpoint in listeners(config).items():
         host = endpoint.host
         if host in {"0.0.0.0", "[::]"}:
             host = peer_name if name == PEER else client_name
         port = bound_ports.get(name, endpoint.port)
-        found[name] = endpoints.get(name) or Endpoint(name, host, port)
-    unknown = set(endpoints) - set(found)
+        addresses[name] = endpoints.get(name) or Endpoint(name, host, port)
+    unknown = set(endpoints) - set(addresses)
     if unknown:
         raise ConfigurationError(f"advertised.listeners: {', '.join(sorted(unknown))} is not in listeners")
-    return found
+    return addresses
 
 
 def _own_name(config: NodeConfig) -> str:
@@ -125,16 +126,16 @@ def open_to_network(endpoints: Iterable[Endpoint]) -> list[str]:
     loopback.
     """
     return [
-        each.address
-        for each in endpoints
-        if each.name != PEER and "." in each.host.replace(":", ".") and not is_loopback(each.host)
+        endpoint.address
+        for endpoint in endpoints
+        if endpoint.name != PEER and "." in endpoint.host.replace(":", ".") and not is_loopback(endpoint.host)
     ]
 
 
 def parse_voters(text: str) -> dict[int, str]:
     """Parse `id@host:port,...` to {id: host:port}. Raises ConfigurationError."""
     voters: dict[int, str] = {}
-    for part in filter(None, (each.strip() for each in text.split(","))):
+    for part in filter(None, (item.strip() for item in text.split(","))):
         node_id, at, address = part.partition("@")
         host, _, port = address.rpartition(":")
         if not at or not node_id.isdigit() or not host or not port.isdigit():

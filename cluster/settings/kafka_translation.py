@@ -59,7 +59,7 @@ def describes_kafka_node(settings: Mapping[str, GivenSetting]) -> bool:
 
 
 def translate(settings: Mapping[str, GivenSetting], *, has_cluster_id: bool) -> TranslatedSettings:
-    """Translate the settings of a Kafka node. has_cluster_id: whether the variable CLUSTER_ID is set."""
+    """Translate the settings of a Kafka node. `has_cluster_id` says whether the variable CLUSTER_ID is set."""
     return _Translator(settings).translate_node(has_cluster_id=has_cluster_id)
 
 

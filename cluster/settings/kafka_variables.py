@@ -32,8 +32,8 @@ def with_kafka_variables(
 ) -> CombinedSettings:
     """Add the `KAFKA_*` variables to Ottla's own settings, if they describe a node and those do not.
 
-    keys: all keys that Ottla supports, ignores or refuses by name. is_translated: tells whether the data in a folder
-    was created with translated settings, None if there is none.
+    `keys` has all keys that Ottla supports, ignores or refuses by name. `is_translated` tells whether the data in a
+    folder was created with translated settings, and returns None if there is no data.
     """
     variables = [
         # Bitnami's image has the prefix KAFKA_CFG_.

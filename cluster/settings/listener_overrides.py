@@ -21,7 +21,9 @@ def split_override(key: str) -> tuple[str, str]:
 def override_in_environment(key: str, known: Iterable[str]) -> str:
     """Return the key of an override whose underscores have all become dots, also those in the listener's name."""
     rest = key.removeprefix(PREFIX)
-    endings = [each for each in known if each.startswith(LISTENER_KEYS) and rest.endswith(f".{each}")]
+    endings = [
+        known_key for known_key in known if known_key.startswith(LISTENER_KEYS) and rest.endswith(f".{known_key}")
+    ]
     if not endings:
         return key
     plain = max(endings, key=len)

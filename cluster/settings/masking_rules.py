@@ -10,15 +10,14 @@ EXAMPLE = '[{"topics": "payments*", "fields": ["card"], "patterns": ["[0-9]{16}"
 
 
 class MaskingRule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Names what the console must not show of some topics' values.
-
-    topics: a name, in which `*` stands for any text. fields: names at any depth. patterns: in RE2's syntax. A rule
-    without fields and patterns hides whole values.
-    """
+    """Names what the console must not show of some topics' values. Without fields and patterns, it hides them whole."""
 
     topics: str
+    """A name, in which `*` stands for any text."""
     fields: tuple[str, ...] = ()
+    """Names of fields at any depth."""
     patterns: tuple[str, ...] = ()
+    """Regular expressions in RE2's syntax."""
 
 
 def parse_masking_rules(text: str) -> list[MaskingRule]:
@@ -28,8 +27,8 @@ def parse_masking_rules(text: str) -> list[MaskingRule]:
     except msgspec.DecodeError as error:
         raise ConfigurationError(f"console.masking.rules is invalid ({error}): write JSON like {EXAMPLE}") from None
     for rule in rules:
-        for each in rule.patterns:
-            compile_masking_pattern(each)
+        for pattern in rule.patterns:
+            compile_masking_pattern(pattern)
     return rules
 
 

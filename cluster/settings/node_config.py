@@ -360,13 +360,10 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         return not self.controller_quorum_voters
 
     def for_listener(self, name: str, without: tuple[str, ...] = ()) -> "NodeConfig":
-        """Return the settings of one listener: these, with its `listener.name.<name>.` overrides.
-
-        without: the listener does not inherit the keys that begin with one of these.
-        """
+        """Return a listener's settings: these, except keys with a prefix in `without`, and with its overrides."""
         overrides = self.listener_overrides.get(name.lower(), {})
         replaced = replaced_by(overrides)
-        defaults = {key: each.default for key, each in _FIELDS.items() if key in replaced or key.startswith(without)}
+        defaults = {key: field.default for key, field in _FIELDS.items() if key in replaced or key.startswith(without)}
         changes = {_FIELDS[key].name: value for key, value in (defaults | overrides).items()}
         return msgspec.structs.replace(self, **changes)
 
@@ -381,7 +378,9 @@ NOT_KEYS = {
     "nodes.on.host",
 }
 """The fields of `NodeConfig` that are not settings themselves."""
-_FIELDS = {each.encode_name: each for each in msgspec.structs.fields(NodeConfig) if each.encode_name not in NOT_KEYS}
+_FIELDS = {
+    field.encode_name: field for field in msgspec.structs.fields(NodeConfig) if field.encode_name not in NOT_KEYS
+}
 
 
 class SettingsSources(NamedTuple):
@@ -403,7 +402,7 @@ class SettingsSources(NamedTuple):
 def load(
     file: Path | None, environment: Mapping[str, str], assignments: Iterable[str], given_by: str = "--set"
 ) -> NodeConfig:
-    """Load the configuration of a node. given_by: the source of the assignments.
+    """Load the configuration of a node. Errors name `given_by` as the source of the assignments.
 
     Raises ConfigurationError, which lists every unknown, refused or invalid setting with its source.
     """

@@ -8,7 +8,7 @@ REPLICAS = 3
 def replication_defaults(voters: int, static: Mapping[str, str]) -> dict[str, str]:
     """Return the broker keys with which topics survive the loss of a node; none with fewer than three voters.
 
-    static: the broker keys that the operator has set. They are left out.
+    The keys in `static`, which the operator has set, are left out.
     """
     if voters < REPLICAS:
         return {}

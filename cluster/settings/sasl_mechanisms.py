@@ -11,38 +11,40 @@ from ottla.cluster.settings.security_protocols import SecurityProtocol
 JWKS_KEY = "sasl.oauthbearer.jwks.endpoint.url"
 
 
-def sasl_settings(name: str, own: LoginSettings, protocol: SecurityProtocol) -> SaslSettings:
+def sasl_settings(name: str, settings: LoginSettings, protocol: SecurityProtocol) -> SaslSettings:
     """Return how a listener authenticates; it has no mechanisms unless it uses SASL. Raises ConfigurationError."""
     if not protocol.uses_sasl:
         return SaslSettings(())
     try:
-        mechanisms = _mechanisms(own, protocol)
-        tokens = _token_settings(own) if OAUTHBEARER in mechanisms else None
+        mechanisms = _mechanisms(settings, protocol)
+        tokens = _token_settings(settings) if OAUTHBEARER in mechanisms else None
     except ConfigurationError as error:
         raise ConfigurationError(f"listener {name}: {error}") from None
     return SaslSettings(
         mechanisms,
         tokens,
-        own.sasl_server_max_receive_size,
-        own.sasl_server_login_timeout_ms,
-        own.connection_failed_authentication_delay_ms,
-        own.connections_max_reauth_ms,
+        max_frame_bytes=settings.sasl_server_max_receive_size,
+        login_timeout_ms=settings.sasl_server_login_timeout_ms,
+        failure_delay_ms=settings.connection_failed_authentication_delay_ms,
+        session_ms=settings.connections_max_reauth_ms,
     )
 
 
-def _mechanisms(own: LoginSettings, protocol: SecurityProtocol) -> tuple[str, ...]:
-    named = own.sasl_enabled_mechanisms.upper().replace(",", " ").split()
-    for each in named:
-        if each not in MECHANISMS:
-            raise ConfigurationError(f"sasl.enabled.mechanisms: {each} is unknown; choose from {', '.join(MECHANISMS)}")
-    usual = {PLAIN: protocol.uses_tls, OAUTHBEARER: bool(own.sasl_oauthbearer_jwks_endpoint_url)}
-    return tuple(dict.fromkeys(named or (each for each in MECHANISMS if usual.get(each, True))))
+def _mechanisms(settings: LoginSettings, protocol: SecurityProtocol) -> tuple[str, ...]:
+    named = settings.sasl_enabled_mechanisms.upper().replace(",", " ").split()
+    for mechanism in named:
+        if mechanism not in MECHANISMS:
+            raise ConfigurationError(
+                f"sasl.enabled.mechanisms: {mechanism} is unknown; choose from {', '.join(MECHANISMS)}"
+            )
+    is_default = {PLAIN: protocol.uses_tls, OAUTHBEARER: bool(settings.sasl_oauthbearer_jwks_endpoint_url)}
+    return tuple(dict.fromkeys(named or (mechanism for mechanism in MECHANISMS if is_default.get(mechanism, True))))
 
 
-def _token_settings(own: LoginSettings) -> TokenSettings:
+def _token_settings(settings: LoginSettings) -> TokenSettings:
     """Unlike Kafka, require issuer and audience: a provider signs tokens for other services with the same keys."""
-    url, issuer = own.sasl_oauthbearer_jwks_endpoint_url.strip(), own.sasl_oauthbearer_expected_issuer.strip()
-    audiences = tuple(filter(None, map(str.strip, own.sasl_oauthbearer_expected_audience.split(","))))
+    url, issuer = settings.sasl_oauthbearer_jwks_endpoint_url.strip(), settings.sasl_oauthbearer_expected_issuer.strip()
+    audiences = tuple(filter(None, map(str.strip, settings.sasl_oauthbearer_expected_audience.split(","))))
     for key, value in (
         (JWKS_KEY, url),
         ("sasl.oauthbearer.expected.issuer", issuer),
@@ -57,10 +59,10 @@ def _token_settings(own: LoginSettings) -> TokenSettings:
         url,
         issuer,
         audiences,
-        own.sasl_oauthbearer_sub_claim_name,
-        own.sasl_oauthbearer_clock_skew_seconds,
-        own.sasl_oauthbearer_jwks_endpoint_refresh_ms,
-        own.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms,
+        subject_claim=settings.sasl_oauthbearer_sub_claim_name,
+        clock_skew_s=settings.sasl_oauthbearer_clock_skew_seconds,
+        refresh_ms=settings.sasl_oauthbearer_jwks_endpoint_refresh_ms,
+        backoff_ms=settings.sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms,
     )
 
 

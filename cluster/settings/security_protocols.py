@@ -32,9 +32,9 @@ class SecurityProtocol(Enum):
 def security_protocols(config: NodeConfig) -> dict[str, SecurityProtocol]:
     """Return the protocol of every listener, by name. Raises ConfigurationError."""
     names = list(listeners(config))
-    found: dict[str, SecurityProtocol] = {}
-    for part in filter(None, (each.strip() for each in config.listener_security_protocol_map.split(","))):
-        name, _, protocol = (each.strip() for each in part.partition(":"))
+    protocols: dict[str, SecurityProtocol] = {}
+    for part in filter(None, (item.strip() for item in config.listener_security_protocol_map.split(","))):
+        name, _, protocol = (item.strip() for item in part.partition(":"))
         if protocol.upper() not in SecurityProtocol.__members__:
             raise ConfigurationError(f"{KEY}: {part!r} is not NAME:{'|'.join(SecurityProtocol.__members__)}")
         if name == protocol.upper():
@@ -42,14 +42,14 @@ def security_protocols(config: NodeConfig) -> dict[str, SecurityProtocol]:
             continue
         if name not in names:
             raise ConfigurationError(f"{KEY}: {name} is not in listeners, which has {', '.join(names)}")
-        if name in found:
+        if name in protocols:
             raise ConfigurationError(f"{KEY}: {name} is listed twice")
-        found[name] = SecurityProtocol[protocol.upper()]
-    if PEER in found and found[PEER].uses_sasl:
+        protocols[name] = SecurityProtocol[protocol.upper()]
+    if PEER in protocols and protocols[PEER].uses_sasl:
         raise ConfigurationError(f"{KEY}: PEER must be PLAINTEXT or SSL; nodes identify each other by certificates")
     if unknown := config.listener_overrides.keys() - {name.lower() for name in names}:
         raise ConfigurationError(f"listener.name.{min(unknown)}.*: listeners has only {', '.join(names)}")
-    return {name: found.get(name, SecurityProtocol.PLAINTEXT) for name in names}
+    return {name: protocols.get(name, SecurityProtocol.PLAINTEXT) for name in names}
 
 
 def listener_config(config: NodeConfig, name: str, protocol: SecurityProtocol) -> NodeConfig:
@@ -65,16 +65,16 @@ def listener_config(config: NodeConfig, name: str, protocol: SecurityProtocol) -
 
 def insecure_listeners(config: NodeConfig) -> dict[str, str]:
     """Return the listeners that lack encryption or authentication, with the reason. Raises ConfigurationError."""
-    found = {}
+    reasons = {}
     for name, protocol in security_protocols(config).items():
         if not protocol.uses_tls:
-            found[name] = "has no encryption"
+            reasons[name] = "has no encryption"
         elif name == PEER:
             if config.peer_tls_migration:
-                found[name] = "also connects without TLS (peer.tls.migration)"
+                reasons[name] = "also connects without TLS (peer.tls.migration)"
         elif not protocol.uses_sasl and config.for_listener(name).ssl_client_auth != "required":
-            found[name] = "has no authentication"
-    return found
+            reasons[name] = "has no authentication"
+    return reasons
 
 
 def refuse_insecure_listeners(config: NodeConfig) -> None:

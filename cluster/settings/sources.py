@@ -31,11 +31,12 @@ class SettingsNotAcceptedError(ConfigurationError):
 
 
 class GivenSetting(NamedTuple):
-    """One setting as the operator wrote it. name: the key, or the name of the variable."""
+    """One setting as the operator wrote it."""
 
     key: str
     value: Any
     name: str
+    """The key, or the name of the variable, for messages."""
     origin: str
 
     def __repr__(self) -> str:
