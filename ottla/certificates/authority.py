@@ -50,8 +50,8 @@ class CertificateAuthority:
     @property
     def organization(self) -> str:
         """The organization in the CA's subject; empty if it has none."""
-        found = self.certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
-        return str(found[0].value) if found else ""
+        attributes = self.certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
+        return str(attributes[0].value) if attributes else ""
 
     def extend_validity(self, validity: Validity) -> None:
         """Replace the CA's certificate. Key and subject stay, so that both certificates accept all that it signs."""
@@ -60,7 +60,7 @@ class CertificateAuthority:
     def issue(
         self, name: str, hosts: Sequence[str], usages: Sequence[x509.ObjectIdentifier], validity: Validity
     ) -> bytes:
-        """Return a new key and its certificate as PEM. hosts: the subject alternative names."""
+        """Return a new key and its certificate as PEM, with `hosts` as the subject alternative names."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = (
             _builder(key, x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]), validity, is_ca=False)

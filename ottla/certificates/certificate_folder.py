@@ -49,11 +49,12 @@ _USAGES = {"node": SERVER, "peer": SERVER + CLIENT, "client": CLIENT}
 
 
 class CertificateSummary(NamedTuple):
-    """Describes one certificate of a file. names: its subject alternative names."""
+    """Describes one certificate of a file."""
 
     file: Path
     subject: str
     names: list[str]
+    """The subject alternative names."""
     expires: datetime
 
 
@@ -64,7 +65,7 @@ class CertificateFolder:
     """
 
     def __init__(self, folder: Path, days: int = DAYS, now: datetime | None = None) -> None:
-        """days: how long new certificates are valid. now: when they are issued."""
+        """New certificates are issued at the time `now`, and are valid for `days`."""
         self.folder = folder.absolute()
         self.ca = self.folder / "ca.pem"
         self.peer_ca = self.folder / "peer-ca.pem"
@@ -74,7 +75,7 @@ class CertificateFolder:
         self._ca_validity = self._validity._replace(days=max(CA_DAYS, 2 * days))
 
     def create_authorities(self, cluster: str = "") -> None:
-        """Create the folder and both CAs. cluster: the name in peer certificates; `ottla` for a new folder."""
+        """Create the folder and both CAs. Peer certificates name the `cluster`, by default `ottla` in a new folder."""
         if cluster and not CLUSTER_NAME.fullmatch(cluster):
             raise CertificateError(
                 f"the cluster name {cluster!r} must consist of up to 63 of a-z, 0-9 and inner hyphens"
@@ -83,9 +84,9 @@ class CertificateFolder:
         for path, purpose in ((self.ca, "client"), (self.peer_ca, "peer")):
             if not path.exists():
                 name = f"Ottla {purpose} CA {secrets.token_hex(4)}"
-                made = CertificateAuthority.generate(name, cluster or DEFAULT_CLUSTER, self._ca_validity)
-                self._write(path.with_suffix(".key"), pem_of_key(made.key), OWNER_ONLY)
-                self._write(path, pem_of_certificates([made.certificate]), PUBLIC)
+                authority = CertificateAuthority.generate(name, cluster or DEFAULT_CLUSTER, self._ca_validity)
+                self._write(path.with_suffix(".key"), pem_of_key(authority.key), OWNER_ONLY)
+                self._write(path, pem_of_certificates([authority.certificate]), PUBLIC)
         existing = self._authority(self.peer_ca).organization
         if cluster not in ("", existing):
             raise CertificateError(
@@ -93,8 +94,10 @@ class CertificateFolder:
             )
 
     def create_node(self, node_id: int, hosts: Iterable[str] = (), nodes_per_host: int = 1) -> None:
-        """Create both certificates of a node. hosts: the names and addresses by which clients reach it, besides
-        loopback. nodes_per_host: how many nodes share the certificates. A certificate that lacks a name is replaced.
+        """Create both certificates of a node. A certificate that lacks a name is replaced.
+
+        Clients reach the node by the names and addresses in `hosts`, besides loopback. `nodes_per_host` nodes share the
+        certificates.
         """
         node, peer = self.node_file(node_id), self.peer_file(node_id)
         present = alternative_names(_certificates(node)[0]) if node.exists() else []
@@ -102,11 +105,11 @@ class CertificateFolder:
         if names != present:
             self._issue(node, "node", f"node{node_id}", names)
         node_ids = host_node_ids(node_id, nodes_per_host)
-        for other in map(self.peer_file, node_ids[1:]):
-            if other.exists():
+        for peer_file in map(self.peer_file, node_ids[1:]):
+            if peer_file.exists():
                 raise CertificateError(
-                    f"the host of node {node_id} would get the identity in {other}: run fewer nodes on it, or delete "
-                    f"that file if its node no longer exists"
+                    f"the host of node {node_id} would get the identity in {peer_file}: run fewer nodes on it, or "
+                    f"delete that file if its node no longer exists"
                 )
         if not peer.exists() or len(alternative_names(_certificates(peer)[0])) < nodes_per_host:
             cluster = self._authority(self.peer_ca).organization
@@ -146,12 +149,12 @@ class CertificateFolder:
         for path in (self.ca, self.peer_ca):
             authority = self._authority(path)
             if authorities or authority.certificate.not_valid_after_utc < self._validity.end:
-                others = [each for each in _certificates(path) if each != authority.certificate]
+                others = [certificate for certificate in _certificates(path) if certificate != authority.certificate]
                 authority.extend_validity(self._ca_validity)
                 self._write(path, pem_of_certificates([authority.certificate, *others]), PUBLIC)
         for path in sorted(self.folder.iterdir()):
-            if found := _ISSUED.fullmatch(path.name):
-                kind = found[1] or found[2] or found[3]
+            if match := _ISSUED.fullmatch(path.name):
+                kind = match[1] or match[2] or match[3]
                 self._issue(path, kind, path.stem.removeprefix("client-"), alternative_names(_certificates(path)[0]))
 
     def _issue(self, path: Path, kind: str, name: str, hosts: Sequence[str]) -> None:
@@ -188,9 +191,11 @@ def summarize_certificates(path: Path) -> list[CertificateSummary]:
     if not files:
         raise CertificateError(f"{path} has no .pem files")
     return [
-        CertificateSummary(file, each.subject.rfc4514_string(), alternative_names(each), each.not_valid_after_utc)
+        CertificateSummary(
+            file, certificate.subject.rfc4514_string(), alternative_names(certificate), certificate.not_valid_after_utc
+        )
         for file in files
-        for each in _certificates(file)
+        for certificate in _certificates(file)
     ]
 
 

@@ -30,7 +30,7 @@ class KeyMaterial:
     """A checked key with its certificate chain, and the trusted CAs. Each of the two parts may be absent."""
 
     def __init__(self, texts: PemTexts, now_s: float) -> None:
-        """now_s: seconds since the epoch. Raises CertificateError, which names the setting and its file."""
+        """`now_s` is in seconds since the epoch. Raises CertificateError, which names the setting and its file."""
         self.chain: list[x509.Certificate] = []
         self.trusted: list[x509.Certificate] = []
         self.key_pem: bytes | None = None
@@ -70,11 +70,11 @@ def parse_certificates(text: PemText) -> list[x509.Certificate]:
     if len(blocks) != text.data.count(b"BEGIN CERTIFICATE-"):
         raise CertificateError(f"{text.origin} has an incomplete certificate")
     try:
-        found = [x509.load_pem_x509_certificate(each) for each in blocks]
-        found[0].public_key()
+        certificates = [x509.load_pem_x509_certificate(block) for block in blocks]
+        certificates[0].public_key()
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         raise CertificateError(f"{text.origin} has a damaged certificate") from None
-    return found
+    return certificates
 
 
 def parse_key(text: PemText, password: Secret) -> PrivateKey:
@@ -112,7 +112,7 @@ def pem_of_key(key: PrivateKey) -> bytes:
 
 def pem_of_certificates(certificates: Sequence[x509.Certificate]) -> bytes:
     """Return the certificates, one after the other."""
-    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
+    return b"".join(certificate.public_bytes(serialization.Encoding.PEM) for certificate in certificates)
 
 
 def expiry_s(certificate: x509.Certificate) -> float:
@@ -123,10 +123,10 @@ def expiry_s(certificate: x509.Certificate) -> float:
 def alternative_names(certificate: x509.Certificate) -> list[str]:
     """Return the host names and IP addresses in the certificate's subject alternative names."""
     try:
-        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
         return []
-    return [*found.get_values_for_type(x509.DNSName), *map(str, found.get_values_for_type(x509.IPAddress))]
+    return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]
 
 
 def is_valid_for(certificate: x509.Certificate, host: str) -> bool:
@@ -150,15 +150,15 @@ def _check_valid(certificate: x509.Certificate, origin: str, now_s: float) -> No
 
 def _blocks(text: PemText, kind: bytes) -> list[bytes]:
     """Return the PEM blocks of one kind. Inline values often have spaces or `\\n` instead of line breaks."""
-    found = []
+    blocks = []
     for block in _BLOCK.finditer(text.data):
         label, body = block.groups()
         if label.endswith(kind):
             if b"Proc-Type:" not in body:
                 compact = b"".join(body.replace(b"\\n", b" ").split())
                 body = b"".join(b"\n" + compact[at : at + 64] for at in range(0, len(compact), 64)) + b"\n"
-            found.append(b"-----BEGIN %s-----%s-----END %s-----\n" % (label, body, label))
-    return found
+            blocks.append(b"-----BEGIN %s-----%s-----END %s-----\n" % (label, body, label))
+    return blocks
 
 
 @contextmanager

@@ -18,14 +18,15 @@ FILE_BYTES_MAX = 4 << 20
 
 @dataclass(frozen=True)
 class PemText:
-    """The content of a file or of an inline setting. origin: names it in errors."""
+    """The content of a file or of an inline setting."""
 
     origin: str
+    """Names the text in errors."""
     data: bytes = field(repr=False)
 
 
 class PemTexts(NamedTuple):
-    """All that the settings refer to, as it was at one moment. None: not configured."""
+    """All that the settings refer to, as it was at one moment. A part that is not configured is None."""
 
     key: PemText | None
     chain: PemText | None
@@ -65,10 +66,10 @@ class PemSources:
         return PemTexts(texts.get(self._key), texts.get(self._chain), texts.get(self._trust), password)
 
     def _one_of(self, keys: tuple[str, ...]) -> str:
-        found = [key for key in keys if key in self._values]
-        if len(found) > 1:
-            raise CertificateError(f"{found[0]} and {found[1]} are both set: remove one of them")
-        return found[0] if found else ""
+        present = [key for key in keys if key in self._values]
+        if len(present) > 1:
+            raise CertificateError(f"{present[0]} and {present[1]} are both set: remove one of them")
+        return present[0] if present else ""
 
     def _text(self, key: str) -> PemText:
         value = self._values[key].reveal()

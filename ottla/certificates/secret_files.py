@@ -11,7 +11,7 @@ OWNER_ONLY, PUBLIC = 0o600, 0o644
 
 
 def replace_file(path: Path, data: bytes, mode: int, owner: tuple[int, int] | None = None) -> None:
-    """Replace a file in one step. owner: its user and group id. Raises OSError."""
+    """Replace a file in one step. `owner` has its user id and group id. Raises OSError."""
     descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=".new-")
     try:
         with os.fdopen(descriptor, "wb") as file:
