@@ -1,1 +1,4 @@
-"""Buckets and folders behind one interface, for backups, tiered storage and claim checks."""
+"""Buckets and folders behind one interface, for backups, tiered storage and claim checks.
+
+Start with the interface in `store.py`. `opening.py` chooses `bucket.py` or `folder.py` for a URL.
+"""

@@ -44,7 +44,7 @@ class FolderStore(ObjectStore):
         return memoryview(await self._run("read", key, lambda path: _read(path, start, size), size))
 
     async def check_folder(self, key: str) -> None:
-        """Raise ObjectStoreError if the store's folder is missing, as when it is not mounted. key: a wanted object."""
+        """Raise ObjectStoreError if the store's folder is missing, as when it is not mounted. The error names `key`."""
         await self._run("read", key, lambda _: self._root.stat())
 
     async def list_objects(self, folder: str) -> AsyncIterator[list[StoredObject]]:

@@ -23,11 +23,12 @@ class DamagedObjectError(ObjectStoreError):
 
 
 class StoredObject(NamedTuple):
-    """An entry of a listing. modified_ms: by the store's clock."""
+    """An entry of a listing."""
 
     key: str
     size: int
     modified_ms: int
+    """When the object was written, by the store's clock."""
 
 
 class ObjectStore(Protocol):
