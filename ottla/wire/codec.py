@@ -45,11 +45,11 @@ def decode(message: type[M], version: int, flexible: bool, data: memoryview) -> 
     Bytes after it are ignored, as in Kafka: librdkafka 2.16 sends three extra bytes when it requests all topics.
     """
     try:
-        found, _ = reader_of(message, version, flexible)(data, 0)
+        decoded, _ = reader_of(message, version, flexible)(data, 0)
     except (struct.error, IndexError):
         raise WireError(f"{message.__name__} v{version} is cut off after {len(data)} bytes") from None
-    assert isinstance(found, message)
-    return found
+    assert isinstance(decoded, message)
+    return decoded
 
 
 class _Encoded(bytes):
@@ -73,9 +73,9 @@ def encode(message: KafkaMessage, version: int, flexible: bool) -> bytearray:
 @cache
 def reader_of(message: type[KafkaMessage], version: int, flexible: bool) -> Reader:
     """Return a function that reads one version of a class."""
-    present = [each for each in message.FIELDS if each.since <= version <= each.until]
-    plain = [(each.name, _field_reader(each, version, flexible)) for each in present if each.tag < 0]
-    tagged = {each.tag: (each.name, _field_reader(each, version, flexible)) for each in present if each.tag >= 0}
+    present = [field for field in message.FIELDS if field.since <= version <= field.until]
+    plain = [(field.name, _field_reader(field, version, flexible)) for field in present if field.tag < 0]
+    tagged = {field.tag: (field.name, _field_reader(field, version, flexible)) for field in present if field.tag >= 0}
 
     def read(data: memoryview, position: int) -> tuple[KafkaMessage, int]:
         values: dict[str, Any] = {}
@@ -96,9 +96,9 @@ def _read_tagged(data: memoryview, position: int, known: dict[int, tuple[str, Re
         end = position + size
         if end > len(data):
             raise WireError(f"tagged field {tag} claims {size} bytes, {len(data) - position} are left")
-        found = known.get(tag)
-        if found is not None:
-            name, read = found
+        entry = known.get(tag)
+        if entry is not None:
+            name, read = entry
             values[name], stop = read(data[:end], position)
             if stop != end:
                 raise WireError(f"tagged field {tag} ({name}) has {size} bytes, not {stop - position}")
@@ -127,8 +127,8 @@ def _field_reader(field: Field, version: int, flexible: bool) -> Reader:
             raise WireError(f"{field.name} claims {count} items in {len(data) - position} bytes")
         items = []
         for _ in range(count):
-            found, position = item(data, position)
-            items.append(found)
+            value, position = item(data, position)
+            items.append(value)
         return tuple(items), position
 
     return read
@@ -150,12 +150,12 @@ def _item_reader(field: Field, version: int, flexible: bool, nullable: bool) -> 
     narrow = field.kind == "string"
 
     def read(data: memoryview, position: int) -> tuple[Any, int]:
-        found, position = raw(data, position, narrow)
-        if found is None:
+        value, position = raw(data, position, narrow)
+        if value is None:
             if not nullable:
                 raise WireError(f"{field.name} is null")
             return None, position
-        return (decode_string(found) if narrow else bytes(found)), position
+        return (decode_string(value) if narrow else bytes(value)), position
 
     return read
 
@@ -179,13 +179,13 @@ def _read_uuid(data: memoryview, position: int) -> tuple[UUID | None, int]:
 @cache
 def writer_of(message: type[KafkaMessage], version: int, flexible: bool) -> Writer:
     """Return a function that writes one version of a class."""
-    present = [each for each in message.FIELDS if each.since <= version <= each.until]
-    plain = [(each.name, _field_writer(each, version, flexible)) for each in present if each.tag < 0]
-    blank = message() if any(each.tag >= 0 for each in present) else None
+    present = [field for field in message.FIELDS if field.since <= version <= field.until]
+    plain = [(field.name, _field_writer(field, version, flexible)) for field in present if field.tag < 0]
+    blank = message() if any(field.tag >= 0 for field in present) else None
     tagged = sorted(
-        (each.tag, each.name, _field_writer(each, version, flexible), getattr(blank, each.name))
-        for each in present
-        if each.tag >= 0
+        (field.tag, field.name, _field_writer(field, version, flexible), getattr(blank, field.name))
+        for field in present
+        if field.tag >= 0
     )
 
     def write(out: bytearray, value: KafkaMessage) -> None:
@@ -193,15 +193,15 @@ def writer_of(message: type[KafkaMessage], version: int, flexible: bool) -> Writ
             write_field(out, getattr(value, name))
         if not flexible:
             return
-        there = [
+        non_default = [
             (tag, write_field, getattr(value, name))
             for tag, name, write_field, default in tagged
             if getattr(value, name) != default
         ]
-        write_uvarint(out, len(there))
-        for tag, write_field, found in there:
+        write_uvarint(out, len(non_default))
+        for tag, write_field, field_value in non_default:
             part = bytearray()
-            write_field(part, found)
+            write_field(part, field_value)
             write_uvarint(out, tag)
             write_uvarint(out, len(part))
             out += part
@@ -225,11 +225,11 @@ def _field_writer(field: Field, version: int, flexible: bool) -> Writer:
             write_uvarint(out, len(value) + 1)
         else:
             out += int32.pack(len(value))
-        for each in value:
-            if type(each) is _Encoded:
-                out += each
+        for element in value:
+            if type(element) is _Encoded:
+                out += element
             else:
-                item(out, each)
+                item(out, element)
 
     return write
 

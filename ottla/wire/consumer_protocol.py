@@ -31,14 +31,13 @@ class SubscribedPartitions(KafkaMessage):
 
 
 class ConsumerProtocolSubscription(KafkaMessage):
-    """A member's subscription. owned_partitions, generation_id: the partitions that it owns, and the generation in
-    which it got them; -1: not given.
-    """
+    """A member's subscription."""
 
     topics: tuple[str, ...] = ()
     user_data: bytes | None = None
     owned_partitions: tuple[SubscribedPartitions, ...] = ()
     generation_id: int = -1
+    """The generation in which the member got `owned_partitions`; -1 if it is not given."""
     rack_id: str | None = None
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
@@ -84,8 +83,8 @@ def read(kind: type[M], data: bytes) -> M:
     """Decode one of these messages. Raises WireError."""
     version = version_of(data)
     try:
-        found, _ = reader_of(kind, version, False)(memoryview(data), _VERSION.size)
+        message, _ = reader_of(kind, version, False)(memoryview(data), _VERSION.size)
     except (struct.error, IndexError, WireError) as error:
         raise WireError(f"{len(data)} bytes are not a {kind.__name__}: {error}") from None
-    assert isinstance(found, kind)
-    return found
+    assert isinstance(message, kind)
+    return message

@@ -27,7 +27,7 @@ _INT64 = struct.Struct(">q")
 
 
 class PartitionFetched(NamedTuple):
-    """The result for one partition. leader_id, leader_epoch: the present leader, -1 if the client knows it."""
+    """The result for one partition."""
 
     partition: int
     error_code: int
@@ -35,6 +35,7 @@ class PartitionFetched(NamedTuple):
     log_start_offset: int
     records: memoryview
     leader_id: int = -1
+    """The current leader, whose epoch follows (KIP-951). Both are -1 if the client needs no hint."""
     leader_epoch: int = -1
     preferred_read_replica: int = -1
     last_stable_offset: int = -1
@@ -74,13 +75,13 @@ def encode_fetched(
         else:
             (write_compact_bytes if flexible else write_bytes)(out, topic.topic.encode(), True)
         _write_count(out, len(topic.partitions), flexible)
-        for each in topic.partitions:
-            _write_head(out, each, version)
-            if len(each.records):
-                pieces += (out, each.records)
+        for partition in topic.partitions:
+            _write_head(out, partition, version)
+            if len(partition.records):
+                pieces += (out, partition.records)
                 out = bytearray()
             if flexible:
-                _write_tagged(out, each, version)
+                _write_tagged(out, partition, version)
         if flexible:
             out.append(0)
     if flexible:
@@ -89,28 +90,30 @@ def encode_fetched(
     return pieces
 
 
-def _write_head(out: bytearray, each: PartitionFetched, version: int) -> None:
+def _write_head(out: bytearray, partition: PartitionFetched, version: int) -> None:
     """Write the fields of a partition before its records, and the records' length."""
     flexible = version >= FLEXIBLE
-    out += _PARTITION.pack(each.partition, each.error_code, each.high_watermark, each.last_stable_offset)
+    out += _PARTITION.pack(
+        partition.partition, partition.error_code, partition.high_watermark, partition.last_stable_offset
+    )
     if version >= 5:
-        out += _INT64.pack(each.log_start_offset)
-    _write_count(out, -1 if each.aborted is None else len(each.aborted), flexible)
-    for producer_id, first_offset, _ in each.aborted or ():
+        out += _INT64.pack(partition.log_start_offset)
+    _write_count(out, -1 if partition.aborted is None else len(partition.aborted), flexible)
+    for producer_id, first_offset, _ in partition.aborted or ():
         out += _ABORTED.pack(producer_id, first_offset)
         if flexible:
             out.append(0)
     if version >= 11:
-        out += _INT32.pack(each.preferred_read_replica)
+        out += _INT32.pack(partition.preferred_read_replica)
     if flexible:
-        write_uvarint(out, len(each.records) + 1)
+        write_uvarint(out, len(partition.records) + 1)
     else:
-        out += _INT32.pack(len(each.records))
+        out += _INT32.pack(len(partition.records))
 
 
-def _write_tagged(out: bytearray, each: PartitionFetched, version: int) -> None:
-    if version >= FLEXIBLE and each.leader_epoch >= 0:
-        write_leader(out, _CURRENT_LEADER_TAG, each.leader_id, each.leader_epoch)
+def _write_tagged(out: bytearray, partition: PartitionFetched, version: int) -> None:
+    if version >= FLEXIBLE and partition.leader_epoch >= 0:
+        write_leader(out, _CURRENT_LEADER_TAG, partition.leader_id, partition.leader_epoch)
     else:
         out.append(0)
 

@@ -11,8 +11,8 @@ from ottla.wire.errors import WireError
 
 _LENGTH = struct.Struct(">i")
 SCRATCH_BYTES = 256 * 1024
-FIRST_BYTES = 64 * 1024
-TRUST = 16
+INITIAL_BYTES = 64 * 1024
+GROWTH_FACTOR = 16
 """A frame gets at most this many times the memory of the data received so far."""
 
 
@@ -23,9 +23,9 @@ class FrameAssembler:
         "_filled",
         "_frame",
         "_head",
-        "_kept",
         "_length",
         "_max_bytes",
+        "_retained_bytes",
         "_scratch",
         "_setting",
         "_truncate_up_to",
@@ -38,12 +38,12 @@ class FrameAssembler:
         self._frame: bytearray | None = None
         self._filled = 0
         self._length = 0
-        self._kept = 0
+        self._retained_bytes = 0
 
     def limit_frames(self, max_bytes: int, setting: str = "socket.request.max.bytes", truncate_up_to: int = 0) -> None:
-        """Set the maximum size of later frames. setting: its name, for errors.
+        """Set the maximum size of later frames. Errors name the `setting` that chooses it.
 
-        truncate_up_to: a longer frame up to this size is received, so that it can be answered with an error. Only its
+        A longer frame of at most `truncate_up_to` bytes is received, so that it can be answered with an error. Only its
         beginning is returned, which is still longer than `max_bytes`.
         """
         self._truncate_up_to = truncate_up_to
@@ -59,11 +59,11 @@ class FrameAssembler:
         """Return the buffer into which the next data must be received."""
         if self._frame is None:
             return memoryview(self._scratch)
-        if self._filled >= self._kept:
+        if self._filled >= self._retained_bytes:
             return memoryview(self._scratch)[: self._length - self._filled]
         if self._filled == len(self._frame):
             # Allocate a new buffer: a caller may still have a view of the old one, which therefore cannot grow.
-            grown = bytearray(min(self._kept, TRUST * self._filled))
+            grown = bytearray(min(self._retained_bytes, GROWTH_FACTOR * self._filled))
             grown[: self._filled] = self._frame
             self._frame = grown
         return memoryview(self._frame)[self._filled :]
@@ -72,14 +72,14 @@ class FrameAssembler:
         """Process `count` bytes received into `buffer()`. Returns the complete frames. Raises WireError."""
         if self._frame is None:
             data = memoryview(self._scratch)[:count]
-            return self._cut(data if not self._head else memoryview(self._head + data))
+            return self._split(data if not self._head else memoryview(self._head + data))
         self._filled += count
         if self._filled < self._length:
             return []
         frame, self._frame = self._frame, None
         return [memoryview(frame)]
 
-    def _cut(self, data: memoryview) -> list[memoryview]:
+    def _split(self, data: memoryview) -> list[memoryview]:
         frames: list[memoryview] = []
         position, end = 0, len(data)
         self._head = b""
@@ -97,12 +97,12 @@ class FrameAssembler:
         return frames
 
     def _begin(self, part: memoryview, length: int) -> None:
-        have = len(part)
-        self._kept = min(length, max(self._max_bytes + 1, have))
-        frame = bytearray(min(self._kept, max(FIRST_BYTES, TRUST * have)))
+        received_bytes = len(part)
+        self._retained_bytes = min(length, max(self._max_bytes + 1, received_bytes))
+        frame = bytearray(min(self._retained_bytes, max(INITIAL_BYTES, GROWTH_FACTOR * received_bytes)))
         # Assigning to the bytearray itself would first copy `part`.
-        memoryview(frame)[:have] = part
-        self._frame, self._filled, self._length = frame, have, length
+        memoryview(frame)[:received_bytes] = part
+        self._frame, self._filled, self._length = frame, received_bytes, length
 
     def _describe_bad_frame(self, first: memoryview, length: int) -> str:
         raw = bytes(first)

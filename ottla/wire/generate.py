@@ -35,7 +35,7 @@ SECRETS = ("auth_bytes", "salted_password")
 """The fields that suffice for a login. A class with one of them does not show its fields."""
 
 
-class Seen(NamedTuple):
+class VersionedField(NamedTuple):
     """A field in one version."""
 
     name: str
@@ -47,34 +47,34 @@ class Seen(NamedTuple):
     default: Any
 
 
-class Merged:
+class MergedField:
     """A field in all versions."""
 
-    def __init__(self, seen: Seen, version: int) -> None:
-        self.seen = seen
+    def __init__(self, definition: VersionedField, version: int) -> None:
+        self.definition = definition
         self.since = self.until = version
-        self.nullable_since = version if seen.nullable else -1
+        self.nullable_since = version if definition.nullable else -1
 
-    def add(self, seen: Seen, version: int) -> None:
+    def add(self, definition: VersionedField, version: int) -> None:
         """Add the field's definition in a later version."""
-        old = self.seen
+        old = self.definition
         same = (old.kind, old.tag, old.array, old.item) == (
-            seen.kind, seen.tag, seen.array, seen.item,
+            definition.kind, definition.tag, definition.array, definition.item,
         )  # fmt: skip
-        assert same, (old, seen)
-        assert version == self.until + 1, f"{seen.name} is missing before version {version}"
+        assert same, (old, definition)
+        assert version == self.until + 1, f"{definition.name} is missing before version {version}"
         self.until = version
-        if seen.nullable and self.nullable_since < 0:
+        if definition.nullable and self.nullable_since < 0:
             self.nullable_since = version
-        assert seen.nullable or self.nullable_since < 0, f"{seen.name} is no longer nullable"
-        self.seen = seen
+        assert definition.nullable or self.nullable_since < 0, f"{definition.name} is no longer nullable"
+        self.definition = definition
 
 
 class Classes:
     """The classes of one message, parts before the classes that contain them."""
 
     def __init__(self) -> None:
-        self.fields: dict[str, list[Merged]] = {}
+        self.fields: dict[str, list[MergedField]] = {}
         self._done: set[tuple[str, int]] = set()
 
     def merge_version(self, entity: type[Any], version: int) -> str:
@@ -86,13 +86,13 @@ class Classes:
         self._done.add((name, version))
         after = 0
         for field in fields(entity):
-            seen = self._look_at(field, version)
-            known = next((each for each in merged if each.seen.name == seen.name), None)
+            definition = self._describe_field(field, version)
+            known = next((candidate for candidate in merged if candidate.definition.name == definition.name), None)
             if known is None:
-                known = Merged(seen, version)
+                known = MergedField(definition, version)
                 merged.insert(after, known)
             else:
-                known.add(seen, version)
+                known.add(definition, version)
             after = merged.index(known) + 1
         return name
 
@@ -100,17 +100,17 @@ class Classes:
         """Rename a class, because request and response may have parts of the same name."""
         self.fields[new] = self.fields.pop(old)
         for merged in self.fields.values():
-            for each in merged:
-                if each.seen.item == old:
-                    each.seen = each.seen._replace(item=new)
+            for field in merged:
+                if field.definition.item == old:
+                    field.definition = field.definition._replace(item=new)
 
     def in_order(self, name: str) -> list[str]:
         """Return `name` and all its parts, parts first."""
-        parts = [each.seen.item for each in self.fields[name] if each.seen.item]
+        parts = [field.definition.item for field in self.fields[name] if field.definition.item]
         inner = [part for item in parts for part in self.in_order(item)]
         return list(dict.fromkeys([*inner, name]))
 
-    def _look_at(self, field: Any, version: int) -> Seen:
+    def _describe_field(self, field: Any, version: int) -> VersionedField:
         shape = classify_field(field)
         tag = get_field_tag(field)
         item, name = "", field.name
@@ -124,26 +124,26 @@ class Classes:
                 name = f"{name}_ms"
         # kio converts the timestamp -1 to None; here it is a number like any other.
         nullable = is_optional(field) and kind != "int64"
-        return Seen(
+        return VersionedField(
             name, kind, nullable, -1 if tag is None else tag, shape.is_array, item,
             field.default,
         )  # fmt: skip
 
 
-def default_of(merged: Merged) -> str:
+def default_of(merged: MergedField) -> str:
     """Return the Python source of a field's default."""
-    seen = merged.seen
-    value = seen.default
+    definition = merged.definition
+    value = definition.default
     if value is None and merged.nullable_since < 0:
         return "-1"
-    if value is MISSING or (seen.array and value is not None):
-        if seen.array:
+    if value is MISSING or (definition.array and value is not None):
+        if definition.array:
             return "()"
         if merged.nullable_since >= 0:
             return "None"
-        if seen.kind == "struct":
-            return f"msgspec.field(default_factory={seen.item})"
-        return ZEROS.get(TYPES.get(seen.kind, "int"), "0")
+        if definition.kind == "struct":
+            return f"msgspec.field(default_factory={definition.item})"
+        return ZEROS.get(TYPES.get(definition.kind, "int"), "0")
     if isinstance(value, timedelta):
         return str(round(value.total_seconds() * 1000))
     if isinstance(value, datetime):
@@ -154,26 +154,28 @@ def default_of(merged: Merged) -> str:
         return f"UUID(int={value.int})"
     if isinstance(value, int):
         return str(int(value))
-    if seen.kind == "struct":
-        return f"msgspec.field(default_factory={seen.item})"
+    if definition.kind == "struct":
+        return f"msgspec.field(default_factory={definition.item})"
     return repr(value).replace("'", '"')
 
 
-def annotation_of(merged: Merged) -> str:
+def annotation_of(merged: MergedField) -> str:
     """Return the Python source of a field's type."""
-    seen = merged.seen
-    name = seen.item or TYPES.get(seen.kind, "int")
-    name = f"tuple[{name}, ...]" if seen.array else name
+    definition = merged.definition
+    name = definition.item or TYPES.get(definition.kind, "int")
+    name = f"tuple[{name}, ...]" if definition.array else name
     return f"{name} | None" if merged.nullable_since >= 0 else name
 
 
-def class_source(name: str, merged: list[Merged], base: str, root: tuple[int, int, int, int] | None) -> Iterator[str]:
+def class_source(
+    name: str, merged: list[MergedField], base: str, root: tuple[int, int, int, int] | None
+) -> Iterator[str]:
     """Return the source of one class."""
     yield f"class {name}({base}):"
     yield f'    """Kafka\'s {name}."""'
     yield ""
-    for each in merged:
-        yield f"    {each.seen.name}: {annotation_of(each)} = {default_of(each)}"
+    for field in merged:
+        yield f"    {field.definition.name}: {annotation_of(field)} = {default_of(field)}"
     if merged:
         yield ""
     if root is not None:
@@ -182,20 +184,20 @@ def class_source(name: str, merged: list[Merged], base: str, root: tuple[int, in
         yield f"    VERSIONS: ClassVar[tuple[int, int]] = ({first}, {last})"
         yield f"    FLEXIBLE: ClassVar[int] = {flexible if flexible >= 0 else 'NEVER'}"
     yield "    FIELDS: ClassVar[tuple[Field, ...]] = ("
-    for each in merged:
-        seen = each.seen
+    for field in merged:
+        definition = field.definition
         extra = ""
-        if each.nullable_since >= 0:
-            extra += f", nullable_since={each.nullable_since}"
-        if seen.tag >= 0:
-            extra += f", tag={seen.tag}"
-        if seen.array:
+        if field.nullable_since >= 0:
+            extra += f", nullable_since={field.nullable_since}"
+        if definition.tag >= 0:
+            extra += f", tag={definition.tag}"
+        if definition.array:
             extra += ", array=True"
-        if seen.item:
-            extra += f", item={seen.item}"
-        yield f'        Field("{seen.name}", "{seen.kind}", {each.since}, {each.until}{extra}),'
+        if definition.item:
+            extra += f", item={definition.item}"
+        yield f'        Field("{definition.name}", "{definition.kind}", {field.since}, {field.until}{extra}),'
     yield "    )"
-    if any(each.seen.name in SECRETS for each in merged):
+    if any(field.definition.name in SECRETS for field in merged):
         yield ""
         yield "    def __repr__(self) -> str:"
         yield f'        return "{name}([hidden])"'
@@ -207,7 +209,7 @@ def module_source(key: int, first: int, last: int) -> str:
     """Return the source of one API's module."""
     api = api_key_map[key]
     body: list[str] = []
-    taken: set[str] = set()
+    used_names: set[str] = set()
     kinds: tuple[tuple[PayloadEntityType, str], ...] = (
         (EntityType.request, "Request"),
         (EntityType.response, "Response"),
@@ -219,23 +221,23 @@ def module_source(key: int, first: int, last: int) -> str:
         for version in known:
             module = load_payload_module(key, version, kind)
             entity = next(
-                each
-                for each in vars(module).values()
-                if getattr(each, "__type__", None) is kind and each.__module__ == module.__name__
+                member
+                for member in vars(module).values()
+                if getattr(member, "__type__", None) is kind and member.__module__ == module.__name__
             )
             root = classes.merge_version(entity, version)
             if entity.__flexible__ and flexible < 0:
                 flexible = version
-        for name in taken.intersection(classes.fields):
+        for name in used_names.intersection(classes.fields):
             classes.rename(name, f"Response{name}")
         for name in classes.in_order(root):
-            taken.add(name)
-            whole = name == root
+            used_names.add(name)
+            is_root = name == root
             body += class_source(
                 name,
                 classes.fields[name],
-                base if whole else "KafkaMessage",
-                (key, known[0], last, flexible) if whole else None,
+                base if is_root else "KafkaMessage",
+                (key, known[0], last, flexible) if is_root else None,
             )
     text = "\n".join(body)
     imports = ["from typing import ClassVar"]
@@ -243,7 +245,7 @@ def module_source(key: int, first: int, last: int) -> str:
         imports.append("from uuid import UUID")
     if "msgspec." in text:
         imports.append("\nimport msgspec")
-    names = [each for each in ("NEVER", "Field", "KafkaMessage", "Request", "Response") if each in text]
+    names = [symbol for symbol in ("NEVER", "Field", "KafkaMessage", "Request", "Response") if symbol in text]
     return (
         f'"""{api}, versions {first} to {last}. Generated by wire/generate.py; not to be edited."""\n\n'
         + "\n".join(imports)

@@ -13,16 +13,14 @@ _KEY_VERSION = struct.Struct(">hh")
 
 
 class RequestHeader(NamedTuple):
-    """The header of a request (Kafka's RequestHeader, versions 1 and 2).
-
-    `body_at`: the position of the body in the frame.
-    """
+    """The header of a request (Kafka's RequestHeader, versions 1 and 2)."""
 
     api_key: int
     api_version: int
     correlation_id: int
     client_id: str
     body_at: int
+    """The position of the body in the frame."""
 
 
 def key_and_version(frame: memoryview) -> tuple[int, int]:

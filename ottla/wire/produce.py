@@ -1,4 +1,4 @@
-"""Produce, encoded by hand: record batches stay in the receive buffer. Versions 3 to 11; 9 and later are flexible."""
+"""Produce, encoded by hand: record batches stay in the receive buffer. Versions 3 to 12; 9 and later are flexible."""
 
 import struct
 from collections.abc import Iterable, Sequence
@@ -34,11 +34,12 @@ class PartitionRecords(NamedTuple):
 
 
 class ProduceRequest(NamedTuple):
-    """A Produce request with unchanged records. timeout_ms: how long to wait for the in-sync replicas."""
+    """A Produce request with unchanged records."""
 
     transactional_id: str | None
     acks: int
     timeout_ms: int
+    """How long to wait for the in-sync replicas."""
     partitions: Sequence[PartitionRecords]
 
 
@@ -52,11 +53,7 @@ class NodeEndpoint(NamedTuple):
 
 
 class PartitionProduced(NamedTuple):
-    """The result for one partition's batches.
-
-    leader_id, leader_epoch: the present leader, -1 if the client knows it. bad_records: the indexes of the records,
-    from 0, that caused the refusal (KIP-467).
-    """
+    """The result for one partition's batches."""
 
     topic: str
     partition: int
@@ -66,8 +63,10 @@ class PartitionProduced(NamedTuple):
     log_start_offset: int
     error_message: str | None = None
     leader_id: int = -1
+    """The current leader, whose epoch follows (KIP-951). Both are -1 if the client needs no hint."""
     leader_epoch: int = -1
     bad_records: Sequence[int] = ()
+    """The indexes of the records, from 0, that caused the refusal (KIP-467)."""
 
 
 def decode_produce(data: memoryview, version: int) -> ProduceRequest:
@@ -119,19 +118,19 @@ def _count(data: memoryview, position: int, flexible: bool) -> tuple[int, int]:
 def encode_produced(
     results: Sequence[PartitionProduced], version: int, endpoints: Iterable[NodeEndpoint], throttle_ms: int = 0
 ) -> bytearray:
-    """Encode the response's body. `endpoints`: those of the leaders that `results` name."""
+    """Encode the response's body. `endpoints` has the addresses of the leaders that `results` name."""
     flexible = version >= FLEXIBLE
     write = write_compact_bytes if flexible else write_bytes
     by_topic: dict[str, list[PartitionProduced]] = {}
-    for each in results:
-        by_topic.setdefault(each.topic, []).append(each)
+    for result in results:
+        by_topic.setdefault(result.topic, []).append(result)
     out = bytearray()
     _write_count(out, len(by_topic), flexible)
     for topic, produced in by_topic.items():
         write(out, topic.encode(), True)
         _write_count(out, len(produced), flexible)
-        for each in produced:
-            _write_partition(out, each, version)
+        for result in produced:
+            _write_partition(out, result, version)
         if flexible:
             out.append(0)
     out += _INT32.pack(throttle_ms)
@@ -141,13 +140,13 @@ def encode_produced(
     return out
 
 
-def _write_partition(out: bytearray, each: PartitionProduced, version: int) -> None:
+def _write_partition(out: bytearray, result: PartitionProduced, version: int) -> None:
     out += _PARTITION.pack(
-        each.partition,
-        each.error_code,
-        each.base_offset,
-        each.log_append_time_ms,
-        each.log_start_offset if version >= 5 else 0,
+        result.partition,
+        result.error_code,
+        result.base_offset,
+        result.log_append_time_ms,
+        result.log_start_offset if version >= 5 else 0,
     )
     if version < 5:
         del out[-8:]
@@ -155,18 +154,18 @@ def _write_partition(out: bytearray, each: PartitionProduced, version: int) -> N
         return
     flexible = version >= FLEXIBLE
     write = write_compact_bytes if flexible else write_bytes
-    _write_count(out, len(each.bad_records), flexible)
-    for index in each.bad_records:
+    _write_count(out, len(result.bad_records), flexible)
+    for index in result.bad_records:
         out += _INT32.pack(index)
         write(out, None, True)
         if flexible:
             out.append(0)
-    message = None if each.error_message is None else each.error_message.encode()[:1024]
+    message = None if result.error_message is None else result.error_message.encode()[:1024]
     write(out, message, True)
     if not flexible:
         return
-    if version >= LEADER_HINTS and each.leader_epoch >= 0:
-        write_leader(out, 0, each.leader_id, each.leader_epoch)
+    if version >= LEADER_HINTS and result.leader_epoch >= 0:
+        write_leader(out, 0, result.leader_id, result.leader_epoch)
     else:
         out.append(0)
 
@@ -192,11 +191,11 @@ def write_endpoints(out: bytearray, endpoints: Sequence[NodeEndpoint]) -> None:
         return
     part = bytearray()
     write_uvarint(part, len(endpoints) + 1)
-    for each in endpoints:
-        part += _INT32.pack(each.node_id)
-        write_compact_bytes(part, each.host.encode(), True)
-        part += _INT32.pack(each.port)
-        write_compact_bytes(part, None if each.rack is None else each.rack.encode(), True)
+    for endpoint in endpoints:
+        part += _INT32.pack(endpoint.node_id)
+        write_compact_bytes(part, endpoint.host.encode(), True)
+        part += _INT32.pack(endpoint.port)
+        write_compact_bytes(part, None if endpoint.rack is None else endpoint.rack.encode(), True)
         part.append(0)
     out += b"\x01\x00"
     write_uvarint(out, len(part))

@@ -13,20 +13,23 @@ NEVER = 32767
 
 
 class Field(NamedTuple):
-    """A field. `kind`: the name of a primitive type, or "struct"; `item` is then its class.
-
-    since, until: the first and last version that has it. nullable_since: the first version in which it may be null.
-    tag: its number if it is a tagged field, else -1. array: whether it is a list of `kind`.
-    """
+    """Describes one field of a message."""
 
     name: str
     kind: str
+    """The name of a primitive type, or `struct`."""
     since: int
+    """The first version that has the field."""
     until: int
+    """The last version that has the field."""
     nullable_since: int = NEVER
+    """The first version in which it may be null."""
     tag: int = -1
+    """Its number if it is a tagged field, else -1."""
     array: bool = False
+    """Whether it is a list of `kind`."""
     item: "type[KafkaMessage] | None" = None
+    """The class of a struct."""
 
 
 class KafkaMessage(msgspec.Struct, kw_only=True, gc=False):
@@ -36,13 +39,13 @@ class KafkaMessage(msgspec.Struct, kw_only=True, gc=False):
 
 
 class Request(KafkaMessage):
-    """A request's body. VERSIONS: the first and last supported version; FLEXIBLE: the first flexible version
-    (KIP-482).
-    """
+    """A request's body."""
 
     API_KEY: ClassVar[int] = -1
     VERSIONS: ClassVar[tuple[int, int]] = (0, 0)
+    """The first and the last supported version."""
     FLEXIBLE: ClassVar[int] = NEVER
+    """The first flexible version (KIP-482)."""
 
 
 class Response(KafkaMessage):

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ottla.wire.errors import WireError
-from ottla.wire.frames import FIRST_BYTES, SCRATCH_BYTES, TRUST, FrameAssembler
+from ottla.wire.frames import GROWTH_FACTOR, INITIAL_BYTES, SCRATCH_BYTES, FrameAssembler
 
 
 def feed(assembler: FrameAssembler, data: bytes, portion: int) -> list[bytes]:
@@ -49,9 +49,9 @@ def test_a_frame_above_the_limit_can_be_truncated_instead_of_refused(size: int, 
 def test_memory_depends_on_the_received_bytes_and_not_on_the_announced_length() -> None:
     assembler = FrameAssembler(bytearray(SCRATCH_BYTES), 1 << 30)
     feed(assembler, (1 << 29).to_bytes(4, "big") + b"x", 5)
-    assert assembler.held_bytes <= FIRST_BYTES
-    feed(assembler, b"x" * FIRST_BYTES, FIRST_BYTES)
-    assert assembler.held_bytes <= TRUST * (FIRST_BYTES + 1)
+    assert assembler.held_bytes <= INITIAL_BYTES
+    feed(assembler, b"x" * INITIAL_BYTES, INITIAL_BYTES)
+    assert assembler.held_bytes <= GROWTH_FACTOR * (INITIAL_BYTES + 1)
 
 
 @pytest.mark.parametrize(
