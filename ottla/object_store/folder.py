@@ -71,7 +71,13 @@ class FolderStore(ObjectStore):
         try:
             async with asyncio.timeout(timeout_s):
                 await self._thread_slots.acquire()
-                Thread(target=run, name="object store", daemon=True).start()
+                try:
+                    Thread(target=run, name="object store", daemon=True).start()
+                except RuntimeError as error:
+                    self._thread_slots.release()
+                    raise ObjectStoreError(
+                        f"cannot {action} {self.url}/{key}: {error}; check the process's limits for threads and memory"
+                    ) from None
                 return await asyncio.wrap_future(result)
         except OSError as error:
             raise ObjectStoreError(

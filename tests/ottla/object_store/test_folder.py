@@ -57,3 +57,20 @@ def test_a_hanging_mount_takes_limited_threads(tmp_path: Path, monkeypatch: pyte
     for thread in threads:
         thread.join()
     assert [thread.daemon for thread in threads] == [True] * folder.THREADS_MAX
+
+
+def test_a_thread_that_cannot_start_fails_only_its_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    async def run() -> None:
+        store = open_store(f"file://{tmp_path}/store")
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", refuse)
+            for _ in range(folder.THREADS_MAX):
+                with pytest.raises(ObjectStoreError, match="can't start new thread"):
+                    await store.put("a", b"1")
+        await store.put("a", b"2")
+        assert bytes(await store.get("a", 0, 1)) == b"2"
+
+    asyncio.run(run())
