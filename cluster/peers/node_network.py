@@ -130,14 +130,15 @@ class NodeNetwork:
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
         """Open a stream over TCP, or over gRPC if TCP is not possible."""
         async with AsyncExitStack() as exit_stack:
+            stream: PeerStream | None = None
             failure: OSError | None = None
             if method not in OVER_GRPC and not self._is_blocked(peer):
                 try:
-                    yield await self._over_tcp(peer, method, exit_stack)
-                    return
+                    stream = await self._over_tcp(peer, method, exit_stack)
                 except OSError as error:
                     failure = error
-            stream = await exit_stack.enter_async_context(self.grpc.open_stream(peer, method))
+            if stream is None:
+                stream = await exit_stack.enter_async_context(self.grpc.open_stream(peer, method))
             if failure is not None:
                 self._block(peer, failure)
             yield stream

@@ -183,3 +183,17 @@ def test_the_error_of_an_ended_stream_names_the_address(method: str) -> None:
                 await echoed(here, peer, method)
 
     asyncio.run(run())
+
+
+def test_an_error_of_the_streams_user_is_not_taken_for_a_blocked_port() -> None:
+    service = Echo()
+
+    async def run() -> None:
+        async with two_nodes(service) as (here, peer):
+            with pytest.raises(TimeoutError, match="of the user"):
+                async with here.open_stream(peer, "Raft"):
+                    raise TimeoutError("of the user")
+            assert await echoed(here, peer, "Later") == b"x"
+            assert service.kinds["Later"] is TcpStream
+
+    asyncio.run(run())
