@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import pytest
 
 from ottla.errors import OttlaError
+from ottla.kraft import snapshot_file
 from ottla.kraft.raft.messages import DirectoryIds, Entry, EntryKind, HardState, SnapshotMeta
 from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Persist, Restored
 from ottla.kraft.store import FOLDER, RaftStore
@@ -415,3 +416,49 @@ async def test_random_writes_with_power_failures_match_a_list(seed: int) -> None
 def _is_one_of(found: Sequence[Entry], old: Sequence[Entry], kept: Sequence[Entry], new: Sequence[Entry]) -> bool:
     """Return whether the log is the old one, or the new one, possibly without some of its new entries."""
     return found == old or (len(found) >= len(kept) and found == list(new)[: len(found)])
+
+
+async def test_an_older_snapshot_does_not_replace_an_installed_one() -> None:
+    """The node was still writing its own snapshot when the leader's arrived."""
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk)
+    installed = snapshot_of(9, 1, 1, data=b"new")
+    await _receive(store, installed, b"new")
+    await store.persist(_persist(snapshot=installed))
+    await store.save_snapshot(snapshot_of(5, 1, 1, data=b"old"), b"old")
+    assert (store.snapshot, store.snapshot_data()) == (installed, b"new")
+    disk.crash()
+    assert snapshot_file.find(disk, FOLDER) == [snapshot_file.file_name(installed)]
+
+
+@pytest.mark.parametrize("data", [b"stat", b"state!"])
+async def test_a_snapshot_with_a_wrong_size_is_refused_and_stays(data: bytes) -> None:
+    disk, snapshot = SimDisk(random.Random(1)), snapshot_of(2, 1, 1)
+    await (await RaftStore.open(disk)).save_snapshot(snapshot, b"state")
+    path = f"{FOLDER}/{snapshot_file.file_name(snapshot)}"
+    disk.overwrite(path, snapshot_file.head(snapshot) + data)
+    with pytest.raises(UnreadableFileError, match="bytes instead of"):
+        await RaftStore.open(disk)
+    assert disk.exists(path)
+
+
+@pytest.mark.parametrize("snapshot_fits", [False, True])
+async def test_a_full_disk_during_a_snapshot_or_compaction_does_not_stop_the_writer(snapshot_fits: bool) -> None:
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk, segment_bytes=200)
+    entries, snapshot = entries_of(*[1] * 11), snapshot_of(8, 1, 1)
+    for entry in entries[:-1]:
+        await store.persist(_persist(entry))
+    disk.capacity = disk.used_bytes() + (len(snapshot_file.head(snapshot) + b"state") if snapshot_fits else 0)
+    writer = StoreWriter(store, lambda: None)
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(writer.run_writes())
+        writer.save_snapshot(snapshot, b"state", _keep_behind(9))
+        await asyncio.sleep(1)
+        assert not writer.saving_snapshot
+        disk.capacity = None
+        writer.persist(Persist(1, None, None, None, (entries[-1],)))
+        writer.stop()
+    disk.crash()
+    restored = (await RaftStore.open(disk, segment_bytes=200)).restored()
+    assert (restored.snapshot, list(restored.entries)) == (snapshot if snapshot_fits else None, entries)

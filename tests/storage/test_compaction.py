@@ -25,7 +25,7 @@ from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of
+from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of, values_of
 from tests.storage.poison import SAME_OFFSET, UNDECODABLE
 from tests.support.compaction import compact
 
@@ -470,3 +470,22 @@ def test_a_deleted_key_stays_deleted_after_a_truncation_at_the_end_of_a_compacti
         run(log.checkpoint())
         assert run(log.compact(high_watermark=log.log_end_offset, now_ms=now_ms)).segments
         assert b"k0" not in picture(log)
+
+
+@pytest.mark.virtual_time
+async def test_a_rewritten_segment_is_discarded_if_the_log_is_truncated_while_it_waits() -> None:
+    disk, steps = SimDisk(random.Random(0)), list[str]()
+    log = new_log(disk)
+    for number in range(4):
+        log.append_as_leader(batch(b"%d" % number, key=b"k"), 0, NOW_MS)
+    await log.checkpoint()
+    async with asyncio.TaskGroup() as tasks, log._maintenance.lock:
+        compaction = tasks.create_task(log.compact(high_watermark=4, now_ms=NOW_MS))
+        await asyncio.sleep(1)
+        log.truncate_to(1)
+        disk.on_step = steps.append
+    assert compaction.result().segments == 0
+    assert {step.split()[0] for step in steps} == {"remove"}, "no side file is written for it"
+    await flush(log)
+    disk.crash()
+    assert values_of(PartitionLog.open(disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)) == [b"0"]

@@ -1,6 +1,7 @@
 """Group commit: many appends share a sync, and a failed sync takes its logs offline."""
 
 import asyncio
+import errno
 import random
 from collections.abc import Awaitable, Callable
 
@@ -144,3 +145,20 @@ def test_flush_policy_os_requests_no_sync() -> None:
         assert disk.syncs == 0
 
     play(story, config=LogConfig(flush="os"))
+
+
+def test_a_segment_that_cannot_be_renamed_after_a_sync_takes_only_its_log_offline() -> None:
+    async def story(commit: GroupCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
+        for log in (logs[0], logs[0], logs[0], logs[1]):
+            log.append_as_leader(batch(b"v"), 0, NOW_MS)
+        disk.fail_writes = errno.EIO
+        commit.request(logs[0])
+        commit.request(logs[1])
+        with pytest.raises(LogOfflineError, match="publish a segment"):
+            await commit.flushed(logs[0], 3)
+        disk.fail_writes = 0
+        with pytest.raises(LogOfflineError):
+            logs[0].append_as_leader(batch(b"v"), 0, NOW_MS)
+        assert logs[0].flushed_offset == 2
+
+    assert play(story, config=LogConfig(segment_bytes=150)) == [("t-0", LogOfflineError), ("t-1", 1)]

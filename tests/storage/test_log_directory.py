@@ -7,7 +7,7 @@ import random
 import pytest
 
 from ottla.lab.disk import SimDisk
-from ottla.storage.errors import DataDirectoryError
+from ottla.storage.errors import DataDirectoryError, LogOfflineError
 from ottla.storage.log_directory import LogDirectory, LogIdentity, LogKey
 from tests.storage.batches import NOW_MS, batch, run, values_of
 from tests.support.log_directories import CONFIG, NEW, OLD, loaded
@@ -202,3 +202,32 @@ def test_topics_that_differ_in_case_never_share_a_folder(disk: SimDisk, monkeypa
     first, second = run(run(loaded(disk)).create_logs(wanted, now_ms=NOW_MS))
     assert not isinstance(first, Exception)
     assert "this file system ignores case" in str(second)
+
+
+async def test_a_failed_sync_while_loading_takes_the_logs_offline(disk: SimDisk) -> None:
+    log = await (await loaded(disk)).create_log(LogIdentity("t", OLD, 0), CONFIG)
+    log.append_as_leader(batch(b"written, not synced"), 0, NOW_MS)
+    disk.kill()
+    directory = await LogDirectory.open(disk, node_id=1)
+    disk.fail_next_sync()
+    with pytest.raises(LogOfflineError, match="could not be synced"):
+        await directory.load(lambda _: CONFIG, now_ms=NOW_MS)
+    log = directory.logs[LogKey(OLD, 0)]
+    assert log.offline is not None
+    assert (log.flushed_offset, log.log_end_offset) == (0, 1)
+
+
+async def test_a_second_folder_of_a_partition_is_neither_used_nor_changed(disk: SimDisk) -> None:
+    directory = await loaded(disk)
+    log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+    log.append_as_leader(batch(b"v"), 0, NOW_MS)
+    await directory.close()
+    copies = {f"u{path[1:]}": data for path, data in disk.files().items() if path.startswith("t-0/")}
+    disk.make_folder("u-0")
+    for path, data in copies.items():
+        await disk.write_atomic(path, data)
+    directory = await loaded(disk)
+    assert [log.folder for log in directory.logs.values()] == ["t-0"]
+    assert "u-0 and t-0 both hold partition 0" in str(directory.failed["u-0"])
+    await directory.close()
+    assert copies.items() <= disk.files().items()

@@ -1,5 +1,6 @@
 """Appends, reads and lookups of a partition's log. test_partition_log_model tests random sequences of them."""
 
+import errno
 import random
 from collections.abc import Iterator
 
@@ -376,3 +377,36 @@ def test_a_checkpoint_with_a_start_beyond_the_end_is_damage(disk: SimDisk, log: 
     run(log_checkpoint.save(disk, "t-0", msgspec.structs.replace(saved, local_start_offset=3)))
     with pytest.raises(LogDamagedError, match="before its start 3"):
         PartitionLog.open(disk, "t-0", log.config, clean=True, now_ms=NOW_MS)
+
+
+@pytest.mark.parametrize(("offset", "end"), [(3, 3), (5, 4)], ids=["below the start", "in the batch with the start"])
+def test_a_truncation_at_the_log_start_leaves_an_empty_log(disk: SimDisk, offset: int, end: int) -> None:
+    """The removed batch is forgotten: otherwise its retry would be acknowledged as a duplicate, and be lost."""
+    log = PartitionLog.create(disk, "t-0", LogConfig())
+    first, second = (batch(b"a", b"b", b"c", producer_id=1, base_sequence=sequence) for sequence in (0, 3))
+    log.append_as_leader(first + second, 0, NOW_MS)
+    log.advance_local_start(4)
+    run(log.checkpoint())
+    log.truncate_to(offset)
+    run(flush(log))
+    disk.crash()
+    again = PartitionLog.open(disk, "t-0", log.config, clean=False, now_ms=NOW_MS)
+    for opened in (log, again):
+        assert (opened.local_start_offset, opened.log_end_offset, opened.size_bytes) == (end, end, 0)
+    assert [log.duplicate_of(parse_header(data)) is not None for data in (first, second)] == [True, False]
+
+
+@pytest.mark.parametrize("only_plans", [False, True])
+def test_a_truncation_that_cannot_read_changes_nothing(disk: SimDisk, log: PartitionLog, only_plans: bool) -> None:
+    fill(log, 3)
+    before, disk.fail_reads = disk.files(), errno.EIO
+    with pytest.raises(LogDamagedError):
+        run(log.plan_truncation(2)) if only_plans else log.truncate_to(2)
+    assert (log.log_end_offset, disk.files()) == (6, before)
+    assert log.repair.is_needed
+
+
+def test_the_truncation_point_at_the_end_of_a_segment_keeps_all_of_it(log: PartitionLog) -> None:
+    fill(log, 3)
+    (segment,) = log.segments
+    assert segment.truncation_point(6) == (6, segment.size)

@@ -20,7 +20,7 @@ from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.log_append import MarkerAppend, TransactionalAppend
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, values_of
+from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of, values_of
 from tests.support.log_repair import (
     COMPACTED,
     CONFIG,
@@ -357,3 +357,45 @@ async def test_a_follower_truncates_within_damage_and_keeps_the_offsets_before()
     assert log.repair.damaged_offsets() == [range(6, 8)]
     await repair(log, copies_from(intact))
     assert_equal(log, intact)
+
+
+async def test_a_start_finds_damage_in_a_trusted_segment_that_it_has_to_replay() -> None:
+    """After a truncation below the checkpoint, the producer states are rebuilt from older segments."""
+    intact, log = await plain_log(12), await plain_log()
+    log.truncate_to(12)
+    await flush(log)
+    disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)
+    with pytest.raises(LogDamagedError, match="offsets 1 to 1 are lost here; nothing was truncated"):
+        PartitionLog.open(log.disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)
+    log = restart(log)
+    assert (log.repair.damaged_offsets(), log.log_end_offset) == ([range(1, 2)], 12)
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
+async def test_a_removed_segment_that_was_empty_at_the_checkpoint_is_a_lost_end() -> None:
+    """The log still reaches the recovery point, so only the checkpoint's sequence shows the loss."""
+    log = await plain_log()
+    state_of(log).roll(NOW_MS)
+    await log.checkpoint()
+    log.append_as_leader(batch(b"acknowledged"), 3, NOW_MS)
+    await flush(log)
+    await log.disk.remove(log.segments[-1].path)
+    with pytest.raises(LogDamagedError, match="a later segment had been synced"):
+        PartitionLog.open(log.disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)
+    log = restart(log)
+    assert (log.log_end_offset, log.lost_end) == (14, True)
+
+
+@pytest.mark.parametrize(("offset", "epoch"), [(6, 2), (7, 1)])
+async def test_a_copy_with_a_lower_offset_or_epoch_changes_nothing(offset: int, epoch: int) -> None:
+    async def copies(_offsets: range) -> AsyncIterator[Buffer | range]:
+        yield batch(b"07", base_offset=offset, leader_epoch=epoch)
+
+    log = await plain_log()
+    disk_of(log).flip_bit(log.segments[1].path, 2 * SIZE + 65)
+    assert await scrub(log) == [range(7, 8)]
+    before = disk_of(log).files()
+    with pytest.raises(UnusableCopyError, match="cannot follow offset 6 of epoch 2"):
+        await log.repair.repair_segment(5, copies, 0)
+    assert (disk_of(log).files(), log.repair.damaged_offsets()) == (before, [range(7, 8)])

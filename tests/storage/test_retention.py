@@ -1,5 +1,6 @@
 """Retention: which segments are deleted, and when."""
 
+import asyncio
 import contextlib
 import random
 
@@ -216,3 +217,22 @@ def test_the_last_append_time_of_an_idle_log_is_saved_once() -> None:
     disk.kill()
     log = PartitionLog.open(disk, "t-0", LogConfig(), clean=False, now_ms=NOW_MS + 99 * hour_ms)
     assert log.append_times(0) == (NOW_MS, NOW_MS + 5 * hour_ms)
+
+
+@pytest.mark.virtual_time
+async def test_deletions_that_a_truncation_overtakes_keep_the_new_segments() -> None:
+    """One deletion waits for its checkpoint, and the other one for the first."""
+    disk = SimDisk(random.Random(0), sync_seconds=(0.01, 0.01))
+    config = LogConfig(retention_ms=1000, segment_bytes=64)
+    log, later_ms = mirrored(disk, config), NOW_MS + 1001
+    async with asyncio.TaskGroup() as tasks:
+        for _ in range(2):
+            tasks.create_task(log.delete_expired(later_ms, 3))
+        await asyncio.sleep(0.005)
+        assert log.local_start_offset == 2
+        log.truncate_fully_and_start_at(0)
+        for _ in range(3):
+            log.append_as_leader(batch(b"new"), 1, later_ms)
+    await flush(log)
+    disk.crash()
+    assert values_of(PartitionLog.open(disk, "t-0", config, clean=False, now_ms=later_ms)) == [b"new"] * 3

@@ -6,9 +6,11 @@ import pytest
 
 from ottla.lab.disk import SimDisk
 from ottla.records.stream import decode_batches
+from ottla.storage.errors import LogOfflineError
 from ottla.storage.log_directory import LogIdentity
+from ottla.storage.replaced_logs import ReplacedLogs
 from ottla.storage.stray_logs import NoStrayLogError, StrayLogs
-from tests.storage.batches import NOW_MS, batch, run
+from tests.storage.batches import NOW_MS, batch, run, values_of
 from tests.support.log_directories import CONFIG, NEW, OLD, loaded
 
 
@@ -92,3 +94,34 @@ def test_an_unreadable_stray_log_is_listed_with_the_reason(disk: SimDisk) -> Non
 async def _reopened(disk: SimDisk):  # type: ignore[no-untyped-def]
     disk.kill()
     return await loaded(disk)
+
+
+async def test_a_replaced_log_that_becomes_a_stray_log_keeps_its_records_for_good(disk: SimDisk) -> None:
+    directory, identity = await loaded(disk), LogIdentity("t", OLD, 0)
+    log = await directory.create_log(identity, CONFIG)
+    log.append_as_leader(batch(b"only here"), 4, NOW_MS)
+    strays = StrayLogs(directory)
+    replaced = ReplacedLogs(directory, strays)
+    await replaced.replace_log(identity, 4)
+    (old,) = replaced.logs.values()
+    folder = await replaced.keep_as_stray(old)
+    assert (replaced.logs, await _values(strays, folder)) == ({}, [b"only here"])
+    disk.crash()
+    directory = await loaded(disk)
+    strays = StrayLogs(directory)
+    assert (ReplacedLogs(directory, strays).logs, await _values(strays, folder)) == ({}, [b"only here"])
+
+
+async def test_a_copy_that_fails_at_its_last_write_is_no_stray_log(disk: SimDisk) -> None:
+    directory = await loaded(disk)
+    log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+    log.append_as_leader(batch(b"v"), 4, NOW_MS)
+
+    def fail_identity_file(step: str) -> None:
+        disk.fail_sync_in = int(step.endswith("/partition.meta"))
+
+    disk.on_step = fail_identity_file
+    with pytest.raises(LogOfflineError, match="copy"):
+        await StrayLogs(directory).copy_tail(OLD, 0, 0, 0)
+    assert await StrayLogs(directory).all() == []
+    assert (log.offline, values_of(log)) == (None, [b"v"])

@@ -233,3 +233,12 @@ def test_the_aborted_ranges_in_memory_do_not_grow_with_the_log(monkeypatch: pyte
         simulate(log.checkpoint())
     assert read_committed(log, 1) == {}
     assert sum(len(segment._transactions.aborted) for segment in log.segments if segment._transactions) < 10
+
+
+def test_a_transactional_request_with_a_plain_batch_is_rejected() -> None:
+    """Consumers would see its records even if the transaction is aborted."""
+    log = new_log()
+    request = TransactionalAppend(batch_of(log, 1, transactional=False), ProducerIdAndEpoch(1, 0))
+    with pytest.raises(InvalidTransactionStateError, match="not transactional"):
+        log.append_as_leader(request, 0, NOW_MS)
+    assert (log.log_end_offset, log.producer(1)) == (0, None)

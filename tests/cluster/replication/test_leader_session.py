@@ -1,6 +1,7 @@
 """The leader's side of a replication stream, with a follower that the test plays (KIP-320)."""
 
 import asyncio
+import errno
 from collections.abc import Callable
 from unittest.mock import Mock
 
@@ -9,7 +10,14 @@ import pytest
 
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.replication import frames
-from ottla.cluster.replication.frames import FollowerFrame, ReplicaAck, Subscribe, decode_leader_frame, encode
+from ottla.cluster.replication.frames import (
+    FollowerFrame,
+    ReplicaAck,
+    ReplicationGrant,
+    Subscribe,
+    decode_leader_frame,
+    encode,
+)
 from ottla.cluster.replication.leader_session import ACK_WAIT_S, SMALL_FRAME_BYTES, LeaderSession
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -18,9 +26,11 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.records.stream import batch_count
 from ottla.storage.disk_reads import BLOCKING
-from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, lead, pipes, quota, replica
+from ottla.storage.log_config import LogConfig
+from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, disk, flush, lead, pipes, quota, replica
 from tests.storage.batches import NOW_MS, batch, state_of
 from tests.support.clocks import SetClock
+from tests.support.compaction import compact
 
 pytestmark = pytest.mark.virtual_time
 
@@ -258,5 +268,46 @@ async def test_a_single_append_is_sent_without_reading_the_log(monkeypatch: pyte
         [data] = decode_leader_frame(await here.receive())
         assert data.batches == leader.log.read(offsets[0], 1000, end_offset=offsets[-1] + 1, reads=BLOCKING)
         assert read.call_count == reads
+    serving.cancel()
+    await asyncio.wait([serving])
+
+
+async def test_a_purge_of_tombstones_that_were_not_sent_yet_ends_the_subscription() -> None:
+    """Otherwise the follower would keep the deleted value forever."""
+    leader = replica(1)
+    leader.log.reconfigure(LogConfig(cleanup_policy="compact", min_cleanable_dirty_ratio=0, delete_retention_ms=0))
+    lead(leader, 1, isr=(1,), min_isr=1)
+    for key, value in ((b"k", b"deleted"), (b"k", None), (b"other", b"v")):
+        leader.append_as_leader(batch(value, key=key), acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
+    flush(leader)
+    there, here = pipes()
+    serving = asyncio.create_task(LeaderSession(there, Led(leader), SetClock(), quota()).serve_follower())
+    await here.send(encode(FollowerFrame([msgspec.structs.replace(subscription(1, offset=1), granted=0)])))
+    await asyncio.sleep(0.01)
+    await compact(leader.log)
+    leader.append_as_leader(batch(b"w", key=b"other"), acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
+    await compact(leader.log, NOW_MS + 1000)
+    assert leader.log.purged_offset > 1
+    await here.send(encode(FollowerFrame(grants=[ReplicationGrant(1, 1000)])))
+    (update,) = decode_leader_frame(await here.receive())
+    assert (update.error, len(update.batches)) == (ErrorCode.OFFSET_NOT_AVAILABLE, 0)
+    serving.cancel()
+    await asyncio.wait([serving])
+
+
+async def test_a_failed_disk_read_ends_only_its_own_subscription() -> None:
+    disks = [disk(), disk()]
+    leaders = [replica(1, index, on=disks[index]) for index in range(2)]
+    for leader, on in zip(leaders, disks, strict=True):
+        lead(leader, 1)
+        append(leader, b"v")
+        on.evict(0.01)
+    disks[0].fail_reads = errno.EIO
+    there, here = pipes()
+    serving = asyncio.create_task(LeaderSession(there, Led(*leaders), SetClock(), quota()).serve_follower())
+    await here.send(encode(FollowerFrame([subscription(1), subscription(2, index=1)])))
+    for expected in ((1, ErrorCode.KAFKA_STORAGE_ERROR, 0), (2, ErrorCode.NONE, 1)):
+        (update,) = decode_leader_frame(await asyncio.wait_for(here.receive(), 1))
+        assert (update.subscription, update.error, batch_count(update.batches)) == expected
     serving.cancel()
     await asyncio.wait([serving])

@@ -1,20 +1,27 @@
 """Leader session and replica fetcher over a stream in memory (KIP-101, KIP-279, KIP-320)."""
 
 import asyncio
+from itertools import chain, repeat
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 
 from ottla.cluster.replication import frames, leader_session
 from ottla.cluster.replication.disk_guard import DiskGuard
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_fetcher import _common_end
+from ottla.cluster.replication.truncation_guard import TruncationGuard
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
+from ottla.records.errors import CorruptBatchError
 from ottla.storage.log_config import LogConfig
+from ottla.storage.log_directory import LogIdentity
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
-from tests.cluster.replication.replicas import append, disk, flush, lead, replica
+from ottla.storage.stray_logs import StrayLogs
+from tests.cluster.replication.replicas import TOPIC_ID, append, disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch, batches_of, values_of
+from tests.support.log_directories import loaded
 from tests.support.replica_pair import Pair
 
 pytestmark = pytest.mark.virtual_time
@@ -360,3 +367,32 @@ async def test_garbage_and_broken_streams_make_the_follower_begin_again() -> Non
         assert pair.streams == 3
 
     await pair.run(work)
+
+
+async def test_a_refused_batch_is_fetched_again_before_those_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A follower's log accepts gaps, so it would not notice the missing batch."""
+    leader, follower = replica(1), replica(2)
+    lead(leader, 1)
+    for value in (b"a", b"b", b"c"):
+        append(leader, value)
+    outcomes = chain([DEFAULT, CorruptBatchError("damaged in transit")], repeat(DEFAULT))
+    monkeypatch.setattr(follower, "append_as_follower", Mock(wraps=follower.append_as_follower, side_effect=outcomes))
+    monkeypatch.setattr(leader_session, "PARTITION_BYTES", len(batch(b"a")))
+    pair = Pair([leader], [follower])
+    await pair.run(pair.equal)
+    assert (values_of(follower.log), follower.offline, pair.streams) == ([b"a", b"b", b"c"], None, 1)
+
+
+@pytest.mark.parametrize(("offset", "copied"), [(1, [(1, 3)]), (2, [])])
+async def test_only_a_truncation_of_committed_records_leaves_a_stray_log(
+    offset: int, copied: list[tuple[int, int]]
+) -> None:
+    directory = await loaded(disk())
+    log = await directory.create_log(LogIdentity("t", str(TOPIC_ID), 0), LogConfig())
+    for base_offset in range(3):
+        log.append_as_follower(batch(base_offset=base_offset, leader_epoch=1))
+    follower, strays = Partition(TopicIdPartition(TOPIC_ID, 0), "t", log, 2), StrayLogs(directory)
+    follower.become_follower(1, 1)
+    follower.follower_saw(2)
+    await TruncationGuard(strays, 0).before_truncation(follower, offset)
+    assert [(stray.start_offset, stray.end_offset) for stray in await strays.all()] == copied

@@ -1,9 +1,19 @@
 """The metadata of a survivor after the majority of the voters was lost (`ottla quorum recover`)."""
 
+import random
+from collections import deque
+
 from ottla.kraft.metadata.delta import MetadataDelta
+from ottla.kraft.metadata.records import ProducerIds, encode
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS, PRODUCER_IDS, recovery_records
+from ottla.kraft.raft.messages import Entry, EntryKind, HardState
+from ottla.kraft.raft.ready import Persist
+from ottla.kraft.recovery import continue_as_only_voter, read_metadata
+from ottla.kraft.store import RaftStore
+from ottla.lab.disk import SimDisk
 from tests.kraft.metadata.invariants import check_step
 from tests.kraft.metadata.lab import Lab
+from tests.kraft.raft.bench import snapshot_of
 
 
 def test_the_survivor_leads_its_in_sync_partitions_in_unused_leader_epochs() -> None:
@@ -31,3 +41,20 @@ def test_another_node_of_the_survivors_host_leads_when_it_returns() -> None:
     lab.commit(recovery_records(lab.image, 1, next_offset=len(lab.log)))
     lab.start(2)
     assert lab.partition("orders", 0).leader == 2
+
+
+async def test_a_survivor_continues_from_its_snapshot_and_the_entries_after_it() -> None:
+    disk = SimDisk(random.Random(0))
+    store = await RaftStore.open(disk)
+    state = encode([ProducerIds(next_id=5000)])
+    commands = (encode([]), encode([ProducerIds(next_id=1000)]), state, encode([]))
+    entries = tuple(Entry(index, 1, EntryKind.COMMAND, data) for index, data in enumerate(commands, 1))
+    await store.persist(deque([Persist(1, HardState(1), None, None, entries)]))
+    snapshot = snapshot_of(3, 1, 1, 2, 3, data=state)
+    await store.save_snapshot(snapshot, state)
+    await store.compact(2)
+    before = await continue_as_only_voter(store, 1, "node1:9190", random.Random(0))
+    assert (before.entry, before.membership, before.image.next_producer_id) == (4, snapshot.membership, 5000)
+    disk.crash()
+    after = read_metadata(await RaftStore.open(disk))
+    assert (after.membership.recoveries, after.image.next_producer_id) == (1, 5000 + PRODUCER_IDS)
