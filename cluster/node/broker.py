@@ -305,7 +305,14 @@ class Broker:
         self.readiness = Readiness(self.lease, self.driver, self.replicas, self.controller_location, self.metadata)
         disk, network = self.environment.disk, self.environment.network
         self.health_monitor = HealthMonitor(
-            disk, network, self.addresses, self.metadata, self.driver, self.replicas, self.lease, self.clock
+            disk=disk,
+            network=network,
+            addresses=self.addresses,
+            metadata=self.metadata,
+            driver=self.driver,
+            replicas=self.replicas,
+            lease=self.lease,
+            clock=self.clock,
         )
         self.rpc.find_relay = self.health_monitor.find_relay
         self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease, self.health_monitor)

@@ -356,17 +356,17 @@ def grpc_services(
         errors,
     )
     admin = GrpcAdmin(
-        listener,
-        broker.node_id,
-        broker.admin,
-        broker.quorum,
-        broker.delete_records,
-        ClientQuotaService(broker.admin),
-        log_dir,
-        broker.acls,
-        broker.users,
-        TransactionServices(broker.transaction_admin, broker.open_transactions, broker.clock),
-        BackupServices(broker.object_storage, broker.authorizer),
+        listener=listener,
+        node_id=broker.node_id,
+        admin=broker.admin,
+        quorum=broker.quorum,
+        delete_records=broker.delete_records,
+        quotas=ClientQuotaService(broker.admin),
+        log_dir=log_dir,
+        acls=broker.acls,
+        users=broker.users,
+        transactions=TransactionServices(broker.transaction_admin, broker.open_transactions, broker.clock),
+        backups=BackupServices(broker.object_storage, broker.authorizer),
     )
     groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.transactions, broker.advertised_metadata)
     messaging = GrpcMessaging(
