@@ -21,7 +21,7 @@ Handler = Callable[[Any, Context], Awaitable[Any]]
 
 def serve_forwarded_calls(network: GrpcPeerNetwork, memory: RequestMemory, *services: object) -> None:
     """Add the guarded services, in the order of `register_services`, to a peer listener that has not started yet."""
-    checked: list[Any] = [_ForwardedService(each, network) for each in services]
+    checked: list[Any] = [_ForwardedService(service, network) for service in services]
     register_services(network, memory, *checked)
 
 

@@ -55,18 +55,19 @@ class Download(NamedTuple):
 
 
 class ApiRoute(NamedTuple):
-    """One operation. name: that of its method. request, response: the method's annotations.
-
-    list_fields: the fields of the request that a query may repeat.
-    """
+    """Describes one operation of the API."""
 
     method: str
     pattern: str
     name: str
+    """The name of the Python method."""
     request: type[msgspec.Struct]
+    """The annotation of the method's request."""
     response: Any
+    """The annotation of the method's result."""
     description: str
     list_fields: frozenset[str]
+    """The fields of the request that a query may repeat."""
 
     def path_fields(self, method: str, path: str) -> dict[str, str] | None:
         """Return the variable parts of a path, or None if the request is not for this operation."""
@@ -93,8 +94,8 @@ class ApiRoute(NamedTuple):
 
     def _query_fields(self, query: str) -> dict[str, Any]:
         """Return all values of a repeated parameter for a field that is a list, and the last value for others."""
-        found = parse_qs(query, max_num_fields=QUERY_FIELDS_MAX)
-        return {name: values if name in self.list_fields else values[-1] for name, values in found.items()}
+        parameters = parse_qs(query, max_num_fields=QUERY_FIELDS_MAX)
+        return {name: values if name in self.list_fields else values[-1] for name, values in parameters.items()}
 
 
 def _is_list(annotation: Any) -> bool:
@@ -130,10 +131,18 @@ def _marked_methods(owner: type) -> Iterator[ApiRoute]:
     for name, function in vars(owner).items():
         if marked := getattr(function, "api_route", None):
             hints = get_type_hints(function, include_extras=True)
-            _self, _caller, request = (hints.get(each) for each in inspect.signature(function).parameters)
+            _self, _caller, request = (hints.get(parameter) for parameter in inspect.signature(function).parameters)
             assert request is not None, f"the request of {name} has no annotation"
-            lists = frozenset(each.encode_name for each in msgspec.structs.fields(request) if _is_list(each.type))
-            yield ApiRoute(marked[0], marked[1], name, request, hints["return"], inspect.getdoc(function) or "", lists)
+            lists = frozenset(field.encode_name for field in msgspec.structs.fields(request) if _is_list(field.type))
+            yield ApiRoute(
+                method=marked[0],
+                pattern=marked[1],
+                name=name,
+                request=request,
+                response=hints["return"],
+                description=inspect.getdoc(function) or "",
+                list_fields=lists,
+            )
 
 
 class ApiCall(NamedTuple):
@@ -155,11 +164,11 @@ class ApiRoutes:
     """Holds the operations of several objects."""
 
     def __init__(self, owners: Iterable[object]) -> None:
-        self._routes = [(each, owner) for owner in owners for each in routes_of(type(owner))]
+        self._routes = [(api_route, owner) for owner in owners for api_route in routes_of(type(owner))]
 
     def find_call(self, request: ApiRequest) -> ApiCall | None:
         """Return the first operation that matches a request, if any."""
-        for each, owner in self._routes:
-            if (fields := each.path_fields(request.method, request.path)) is not None:
-                return ApiCall(each, owner, request, fields)
+        for api_route, owner in self._routes:
+            if (fields := api_route.path_fields(request.method, request.path)) is not None:
+                return ApiCall(api_route, owner, request, fields)
         return None

@@ -78,7 +78,7 @@ class WorkerBusyError(OttlaError):
 
 
 class ConsoleWorker:
-    """Relays the requests of one node. Call `close_worker` when the node stops."""
+    """Relays the requests of one node. Call `close` when the node stops."""
 
     def __init__(self, config: NodeConfig, metadata: Metadata, peer_tls: "PeerTls | None") -> None:
         self._node_id = config.node_id
@@ -102,10 +102,10 @@ class ConsoleWorker:
         async with aclosing(payloads):
             return await anext(payloads)
 
-    async def close_worker(self) -> None:
+    async def close(self) -> None:
         """End the processes, and refuse further requests."""
-        await self._general.close_slot()
-        await self._for_filters.close_slot()
+        await self._general.close()
+        await self._for_filters.close()
 
     async def _exchange(self, request: ApiRequest) -> AsyncGenerator[bytes, None]:
         """Yield the head of the reply, then its data."""
@@ -145,9 +145,9 @@ class ConsoleWorker:
         """List this node first and fenced nodes last: the SDK tries them in this order."""
         image, tls, own = self._metadata.image, self._peer_tls, self._node_id
         peers = [
-            PeerListener(each.node_id, f"{found.host}:{found.port}", tls.name_of(each.node_id) if tls else "")
-            for each in sorted(image.brokers.values(), key=lambda each: (each.fenced, each.node_id != own))
-            if (found := each.listeners.get(PEER)) is not None
+            PeerListener(broker.node_id, f"{listener.host}:{listener.port}", tls.name_of(broker.node_id) if tls else "")
+            for broker in sorted(image.brokers.values(), key=lambda broker: (broker.fenced, broker.node_id != own))
+            if (listener := broker.listeners.get(PEER)) is not None
         ]
         if not peers:
             raise WorkerUnavailableError(f"node {own} has not joined its cluster yet: wait, or use another node")
@@ -192,14 +192,14 @@ class _WorkerSlot:
 
     async def open_connection(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         control = (await self.running_process()).connection
-        ours, theirs = socket.socketpair()
+        node_end, worker_end = socket.socketpair()
         try:
-            with theirs:
-                socket.send_fds(control, [b"."], [theirs.fileno()])
+            with worker_end:
+                socket.send_fds(control, [b"."], [worker_end.fileno()])
         except OSError:
-            ours.close()
+            node_end.close()
             raise
-        return await asyncio.open_unix_connection(sock=ours)
+        return await asyncio.open_unix_connection(sock=node_end)
 
     async def running_process(self) -> ChildProcess:
         async with self._starting:
@@ -230,7 +230,7 @@ class _WorkerSlot:
             self._backoff.note_failure(asyncio.get_running_loop().time())
             log.warning("the console worker has ended; a later request starts a new one", status=code)
 
-    async def close_slot(self) -> None:
+    async def close(self) -> None:
         self._is_closed = True
         async with self._starting:
             if self._idle_timer is not None:

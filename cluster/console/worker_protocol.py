@@ -36,23 +36,25 @@ class WorkerSettings(msgspec.Struct, frozen=True):
 
 
 class NodeCertificate(msgspec.Struct, frozen=True):
-    """The node's current certificate for its peers. migrates: whether some peers may still listen without TLS."""
+    """The node's current certificate for its peers."""
 
     trusted_pem: bytes | None
     key_pem: bytes | None
     chain_pem: bytes | None
     migrates: bool
+    """Whether some peers may still listen without TLS."""
 
     def __repr__(self) -> str:
         return "NodeCertificate()"
 
 
 class PeerListener(msgspec.Struct, frozen=True):
-    """The peer listener of a node. tls_name: the name that its certificate must have."""
+    """The peer listener of a node."""
 
     node_id: int
     address: str
     tls_name: str
+    """The name that its certificate must have."""
 
 
 class PeerAccess(msgspec.Struct, frozen=True):

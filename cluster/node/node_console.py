@@ -68,7 +68,7 @@ class NodeConsole:
         """End all requests and streams of the API, so that pages move to other nodes; then end the worker."""
         await self._calls.close()
         if self._worker is not None:
-            await self._worker.close_worker()
+            await self._worker.close()
 
     def has_path(self, path: str, /) -> bool:
         """Return whether the console is enabled and has this path."""

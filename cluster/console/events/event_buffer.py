@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind
 
 EVENTS_MAX = 500
+"""How many events of one kind a buffer keeps."""
 LISTED_MAX = 1000
-"""The limits for one kind: of events, and of the partitions that they list."""
+"""How many partitions the events of one kind may list together."""
 
 
 class _NumberedEvent(NamedTuple):
@@ -23,21 +24,21 @@ class _KindBuffer:
     """Keeps the newest events of one kind, by time."""
 
     def __init__(self) -> None:
-        self.kept: list[_NumberedEvent] = []
+        self.events: list[_NumberedEvent] = []
         self._known: dict[object, _NumberedEvent] = {}
         self._listed = 0
         self.dropped_ms = 0
 
-    def keep_event(self, new: _NumberedEvent) -> None:
+    def add_event(self, new: _NumberedEvent) -> None:
         if same := self._known.get(new.event.identity):
             if same.event.time_ms <= new.event.time_ms:
                 return
             self._drop_event(same)
         self._insert_event(new)
-        if len(self.kept) > EVENTS_MAX:
-            self._forget_event(self.kept[0])
+        if len(self.events) > EVENTS_MAX:
+            self._forget_event(self.events[0])
         while self._listed > LISTED_MAX:
-            oldest = next(each for each in self.kept if each.event.partitions)
+            oldest = next(numbered for numbered in self.events if numbered.event.partitions)
             if oldest.event.offset < 0:
                 self._forget_event(oldest)
             else:
@@ -46,7 +47,7 @@ class _KindBuffer:
                 self._insert_event(oldest._replace(event=replace(oldest.event, partitions=())))
 
     def _insert_event(self, new: _NumberedEvent) -> None:
-        insort(self.kept, new, key=lambda each: each.event.time_ms)
+        insort(self.events, new, key=lambda numbered: numbered.event.time_ms)
         self._known[new.event.identity] = new
         self._listed += len(new.event.partitions)
 
@@ -55,7 +56,7 @@ class _KindBuffer:
         self.dropped_ms = max(self.dropped_ms, old.event.time_ms)
 
     def _drop_event(self, old: _NumberedEvent) -> None:
-        self.kept.remove(old)
+        self.events.remove(old)
         del self._known[old.event.identity]
         self._listed -= len(old.event.partitions)
 
@@ -74,7 +75,7 @@ class EventBuffer:
     def add_event(self, event: ClusterEvent) -> None:
         """Add an event, and drop the oldest ones of its kind if there are too many."""
         self.sequence += 1
-        self._kinds[event.kind].keep_event(_NumberedEvent(self.sequence, event))
+        self._kinds[event.kind].add_event(_NumberedEvent(self.sequence, event))
 
     def complete_after_ms(self, kinds: Collection[EventKind]) -> int:
         """Return the time of the newest event of these kinds that was dropped; 0 if there is none."""
@@ -84,9 +85,16 @@ class EventBuffer:
         """Return the events that were added after `sequence` had this value."""
         if sequence >= self.sequence:
             return []
-        return [each.event for kind in self._kinds.values() for each in kind.kept if each.sequence > sequence]
+        return [
+            numbered.event for kind in self._kinds.values() for numbered in kind.events if numbered.sequence > sequence
+        ]
 
     def events_by_time(self, kinds: Collection[EventKind] = ()) -> list[ClusterEvent]:
         """Return the events of these kinds, or of all, oldest first."""
-        found = [each.event for name, kind in self._kinds.items() if not kinds or name in kinds for each in kind.kept]
-        return sorted(found, key=lambda each: each.time_ms)
+        events = [
+            numbered.event
+            for name, kind in self._kinds.items()
+            if not kinds or name in kinds
+            for numbered in kind.events
+        ]
+        return sorted(events, key=lambda event: event.time_ms)

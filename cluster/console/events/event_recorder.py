@@ -123,14 +123,14 @@ class EventRecorder:
         now_ms = self._clock.wall_ms()
         finder = MetadataEvents(old, self._node_id, now_ms)
         events = [event for entry in entries for event in finder.events_of(entry)]
-        if not is_controller and any(each.kind == "fenced" and each.broker == self._node_id for each in events):
+        if not is_controller and any(event.kind == "fenced" and event.broker == self._node_id for event in events):
             return
         for event in events:
             self.buffer.add_event(event)
-        taken: defaultdict[int, list[tuple[UUID, EventPartition]]] = defaultdict(list)
+        by_previous_leader: defaultdict[int, list[tuple[UUID, EventPartition]]] = defaultdict(list)
         for previous_leader, topic_id, state in finder.moved:
-            taken[previous_leader].append((topic_id, state))
-        for previous_leader, moved in taken.items():
+            by_previous_leader[previous_leader].append((topic_id, state))
+        for previous_leader, moved in by_previous_leader.items():
             if (broker := new.brokers.get(previous_leader)) and not broker.eligible:
                 self._takeovers.watch_partitions(previous_leader, moved, now_ms)
 

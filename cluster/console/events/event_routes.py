@@ -58,7 +58,10 @@ class EventRoutes:
         missing = await self._fetch_events(caller)
         latest = self._exchange.buffer.events_by_time(request.kind)[::-1][: request.limit]
         events = [
-            replace(event, partitions=tuple(each for each in event.partitions if self._shows(caller, each.topic)))
+            replace(
+                event,
+                partitions=tuple(partition for partition in event.partitions if self._shows(caller, partition.topic)),
+            )
             async for event in in_slices(latest)
         ]
         return EventList(events, missing)
@@ -72,8 +75,11 @@ class EventRoutes:
         latest = assembler.latest_failovers(request.limit)
         selected = assembler.failover_by_id(request.id) if request.id else next(iter(latest), None)
         if selected is not None:
-            selected = replace(selected, partitions=[it for it in selected.partitions if self._shows(caller, it.topic)])
-        return FailoverList([replace(each, partitions=[]) for each in latest], selected, missing)
+            selected = replace(
+                selected,
+                partitions=[partition for partition in selected.partitions if self._shows(caller, partition.topic)],
+            )
+        return FailoverList([replace(failover, partitions=[]) for failover in latest], selected, missing)
 
     async def _fetch_events(self, caller: Caller) -> list[int]:
         self._authorizer.authorize(caller, "DescribeQuorum", CLUSTER, CLUSTER_NAME)

@@ -89,7 +89,7 @@ class _Outage:
     """The events of one broker, from the entry that fenced it or began its shutdown until it was unfenced."""
 
     def __init__(self, first: ClusterEvent, since_ms: float) -> None:
-        """since_ms: the end of the broker's previous outage."""
+        """Begin an outage. Events before `since_ms`, the end of the broker's previous outage, cannot be its cause."""
         self.first = first
         self.since_ms = max(since_ms, first.time_ms - CAUSES_MS)
         self.fenced_ms = first.time_ms if first.kind == "fenced" else None
@@ -99,40 +99,43 @@ class _Outage:
 
     def before(self, events: Iterable[ClusterEvent]) -> list[ClusterEvent]:
         """Return those of the events that may have led to the outage."""
-        return [each for each in events if self.since_ms <= each.time_ms <= self.first.time_ms + CLOCK_SLACK_MS]
+        return [event for event in events if self.since_ms <= event.time_ms <= self.first.time_ms + CLOCK_SLACK_MS]
 
     def during(self, events: Iterable[ClusterEvent]) -> list[ClusterEvent]:
         """Return those of the events between the beginning of the outage and the broker's next one."""
-        return [each for each in events if self.first.time_ms - CLOCK_SLACK_MS <= each.time_ms < self.until_ms]
+        return [event for event in events if self.first.time_ms - CLOCK_SLACK_MS <= event.time_ms < self.until_ms]
 
 
 class FailoverAssembler:
     """Finds the failovers in a list of events."""
 
     def __init__(self, events: Sequence[ClusterEvent], complete_after_ms: int = 0) -> None:
-        """events: oldest first, without duplicates. complete_after_ms: earlier failovers are left out, because some of
-        their steps were dropped.
+        """Index events, which must be sorted by time and have no duplicates.
+
+        Failovers up to `complete_after_ms` are left out, because some of their steps were dropped.
         """
         self._complete_after_ms = complete_after_ms
         self._events = events
         self._by_broker: defaultdict[tuple[EventKind, int], list[ClusterEvent]] = defaultdict(list)
-        for each in events:
-            self._by_broker[each.kind, each.broker].append(each)
-        self._roles = [each for each in events if each.kind == "quorum_role"]
+        for event in events:
+            self._by_broker[event.kind, event.broker].append(event)
+        self._roles = [event for event in events if event.kind == "quorum_role"]
 
     def latest_failovers(self, limit: int) -> list[FailoverTimeline]:
         """Return the latest failovers, newest first."""
-        return [self._describe_outage(each) for each in self._outages()[::-1][:limit]]
+        return [self._describe_outage(outage) for outage in self._outages()[::-1][:limit]]
 
     def failover_by_id(self, failover_id: str) -> FailoverTimeline | None:
         """Return one failover, if its events are still known."""
-        return next((self._describe_outage(each) for each in self._outages() if _id_of(each) == failover_id), None)
+        return next(
+            (self._describe_outage(outage) for outage in self._outages() if _id_of(outage) == failover_id), None
+        )
 
     def _outages(self) -> list[_Outage]:
-        found: list[_Outage] = []
+        outages: list[_Outage] = []
         latest: dict[int, _Outage] = {}
-        in_log = (each for each in self._events if each.offset >= 0)
-        for event in sorted(in_log, key=lambda each: (each.offset, each.kind not in ("fenced", "shutdown"))):
+        in_log = (event for event in self._events if event.offset >= 0)
+        for event in sorted(in_log, key=lambda event: (event.offset, event.kind not in ("fenced", "shutdown"))):
             last = latest.get(event.broker)
             ongoing = last if last and last.back_ms is None else None
             if ongoing and event.kind == "fenced" and ongoing.fenced_ms is None:
@@ -141,43 +144,43 @@ class FailoverAssembler:
                 if last:
                     last.until_ms = event.time_ms - CLOCK_SLACK_MS
                 latest[event.broker] = _Outage(event, (last.back_ms or last.first.time_ms) if last else -inf)
-                found.append(latest[event.broker])
+                outages.append(latest[event.broker])
             elif ongoing and event.kind == "unfenced":
                 ongoing.back_ms = event.time_ms
             elif ongoing:
                 ongoing.changes.append(event)
-        return [each for each in found if each.first.time_ms > self._complete_after_ms]
+        return [outage for outage in outages if outage.first.time_ms > self._complete_after_ms]
 
     def _describe_outage(self, outage: _Outage) -> FailoverTimeline:
         broker = outage.first.broker
         trigger, began_ms = self._beginning(outage)
         fencings = outage.before(self._by_broker["fencing", broker])
         faults = outage.before(self._by_broker["lab_fault", broker])
-        moves = [each for each in outage.changes if each.kind == "leader_change"]
-        elected_ms = max((each.time_ms for each in moves if each.count > each.leaderless), default=None)
+        moves = [event for event in outage.changes if event.kind == "leader_change"]
+        elected_ms = max((move.time_ms for move in moves if move.count > move.leaderless), default=None)
         partitions = self._partitions(outage, began_ms)
-        busy = [each for each in partitions if each.is_busy and each.first_ack_ms]
-        first_ack_ms = _when_all_leaders((each.leader, each.first_ack_ms) for each in busy)
+        busy = [partition for partition in partitions if partition.is_busy and partition.first_ack_ms]
+        first_ack_ms = _when_all_leaders((partition.leader, partition.first_ack_ms) for partition in busy)
         ended_ms = max(outage.first.time_ms, elected_ms or 0, first_ack_ms or 0)
-        last_ack_ms = max([ended_ms, *(each.first_ack_ms or 0 for each in busy)])
+        last_ack_ms = max([ended_ms, *(partition.first_ack_ms or 0 for partition in busy)])
         return FailoverTimeline(
             id=_id_of(outage),
             broker=broker,
             trigger=trigger,
             cause=fencings[-1].cause if fencings else "",
-            lab_fault=next((each.cause for each in reversed(faults) if each.until_ms >= began_ms), ""),
+            lab_fault=next((fault.cause for fault in reversed(faults) if fault.until_ms >= began_ms), ""),
             began_ms=began_ms,
             election=self._election(outage, began_ms),
             fencing_ms=fencings[-1].time_ms if fencings else None,
             fenced_ms=outage.fenced_ms,
             elected_ms=elected_ms,
-            first_append_ms=_when_all_leaders((each.leader, each.first_append_ms) for each in busy),
+            first_append_ms=_when_all_leaders((partition.leader, partition.first_append_ms) for partition in busy),
             first_ack_ms=first_ack_ms,
             duration_ms=ended_ms - began_ms,
-            gap_ms=max((each.gap_ms for each in partitions if each.gap_ms is not None), default=None),
-            moved=sum(each.count - each.leaderless for each in moves),
-            leaderless=sum(each.leaderless for each in moves),
-            isr_shrinks=sum(each.count for each in outage.changes if each.kind == "isr_shrink"),
+            gap_ms=max((partition.gap_ms for partition in partitions if partition.gap_ms is not None), default=None),
+            moved=sum(move.count - move.leaderless for move in moves),
+            leaderless=sum(move.leaderless for move in moves),
+            isr_shrinks=sum(change.count for change in outage.changes if change.kind == "isr_shrink"),
             errors=self._errors(began_ms, last_ack_ms),
             back_ms=outage.back_ms,
             partitions=partitions,
@@ -192,39 +195,49 @@ class FailoverAssembler:
         if silences := outage.before(self._by_broker["silence", first.broker]):
             # The broker may have replicated a record after its last heartbeat.
             takeovers = outage.during(self._by_broker["takeover", first.broker])
-            appends = (each.last_append_ms for event in takeovers for each in event.partitions)
+            appends = (partition.last_append_ms for event in takeovers for partition in event.partitions)
             return "silence", min(max(silences[-1].time_ms, *appends, 0), first.time_ms)
         return "unknown", first.time_ms
 
     def _election(self, outage: _Outage, began_ms: int) -> FailoverElection | None:
-        roles = [each for each in outage.before(self._roles) if each.time_ms >= began_ms - CLOCK_SLACK_MS]
-        won = next((each for each in roles if each.role == "leader" and each.term == outage.first.term), None)
+        roles = [event for event in outage.before(self._roles) if event.time_ms >= began_ms - CLOCK_SLACK_MS]
+        won = next((event for event in roles if event.role == "leader" and event.term == outage.first.term), None)
         if won is None:
             return None
-        campaigns = (each for each in roles if each.role.endswith("candidate") and each.node != outage.first.broker)
-        return FailoverElection(next((each.time_ms for each in campaigns), None), won.time_ms, won.node, won.term)
+        campaigns = (event for event in roles if event.role.endswith("candidate") and event.node != outage.first.broker)
+        return FailoverElection(next((event.time_ms for event in campaigns), None), won.time_ms, won.node, won.term)
 
     def _partitions(self, outage: _Outage, began_ms: int) -> list[PartitionFailover]:
         broker = outage.first.broker
         appends, acks = (
-            {each.partitions[0]: each.time_ms for each in outage.during(self._by_broker[kind, broker])}
+            {event.partitions[0]: event.time_ms for event in outage.during(self._by_broker[kind, broker])}
             for kind in ("first_append", "first_ack")
         )
-        found = []
+        partitions = []
         for event in outage.during(self._by_broker["takeover", broker]):
-            for each in event.partitions:
-                is_busy, ack_ms = each.last_append_ms >= began_ms - BUSY_MS, acks.get(each)
-                gap_ms = ack_ms - each.last_append_ms if is_busy and ack_ms else None
-                steps = event.time_ms, appends.get(each), ack_ms
-                found.append(PartitionFailover(each.topic, each.partition, each.leader, *steps, is_busy, gap_ms))
-        return sorted(found, key=lambda each: (not each.is_busy, each.topic, each.partition))
+            for partition in event.partitions:
+                is_busy, ack_ms = partition.last_append_ms >= began_ms - BUSY_MS, acks.get(partition)
+                gap_ms = ack_ms - partition.last_append_ms if is_busy and ack_ms else None
+                partitions.append(
+                    PartitionFailover(
+                        topic=partition.topic,
+                        partition=partition.partition,
+                        leader=partition.leader,
+                        elected_ms=event.time_ms,
+                        first_append_ms=appends.get(partition),
+                        first_ack_ms=ack_ms,
+                        is_busy=is_busy,
+                        gap_ms=gap_ms,
+                    )
+                )
+        return sorted(partitions, key=lambda partition: (not partition.is_busy, partition.topic, partition.partition))
 
     def _errors(self, began_ms: int, ended_ms: int) -> dict[str, int]:
-        found = Counter[str]()
-        for each in self._by_broker["produce_errors", -1]:
-            if began_ms - CLOCK_SLACK_MS <= each.time_ms <= ended_ms + CLOCK_SLACK_MS:
-                found[each.cause] += each.count
-        return dict(found)
+        counts = Counter[str]()
+        for event in self._by_broker["produce_errors", -1]:
+            if began_ms - CLOCK_SLACK_MS <= event.time_ms <= ended_ms + CLOCK_SLACK_MS:
+                counts[event.cause] += event.count
+        return dict(counts)
 
 
 def _when_all_leaders(times: Iterable[tuple[int, int | None]]) -> int | None:

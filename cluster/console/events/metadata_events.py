@@ -38,15 +38,15 @@ class MetadataEvents:
         """Yield the events of an entry. Call it for all entries in their order."""
         base = ClusterEvent(self._time_ms, "registered", self._node_id, offset=entry.offset, term=entry.term)
         for record in entry.records:
-            if found := self._broker_event(record, entry.offset):
-                yield replace(base, kind=found[0], broker=found[1])
+            if change := self._broker_event(record, entry.offset):
+                yield replace(base, kind=change[0], broker=change[1])
         for (kind, broker), partitions in self._partition_changes(entry.records).items():
             yield replace(
                 base,
                 kind=kind,
                 broker=broker,
                 count=len(partitions),
-                leaderless=sum(each.leader == NO_LEADER for each in partitions),
+                leaderless=sum(partition.leader == NO_LEADER for partition in partitions),
                 partitions=tuple(partitions[:PARTITIONS_LISTED]),
             )
 
@@ -63,7 +63,7 @@ class MetadataEvents:
         return None if broker is None or broker.in_controlled_shutdown else ("shutdown", record.node_id)
 
     def _partition_changes(self, records: Sequence[Record]) -> dict[tuple[EventKind, int], list[EventPartition]]:
-        found: defaultdict[tuple[EventKind, int], list[EventPartition]] = defaultdict(list)
+        changes: defaultdict[tuple[EventKind, int], list[EventPartition]] = defaultdict(list)
         for change in records:
             if not isinstance(change, PartitionChange) or (before := self._state_before(change)) is None:
                 continue
@@ -75,12 +75,12 @@ class MetadataEvents:
                 before.isr if change.isr is None else change.isr,
             )
             if after.leader != before.leader:
-                found["leader_change", before.leader].append(after)
+                changes["leader_change", before.leader].append(after)
                 if after.leader == self._node_id:
                     self.moved.append((before.leader, change.topic_id, after))
             for replica in set(before.isr).symmetric_difference(after.isr):
-                found["isr_expand" if replica in after.isr else "isr_shrink", replica].append(after)
-        return found
+                changes["isr_expand" if replica in after.isr else "isr_shrink", replica].append(after)
+        return changes
 
     def _state_before(self, change: PartitionChange) -> EventPartition | None:
         """Return None for a partition that these entries have created."""

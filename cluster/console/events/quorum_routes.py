@@ -84,7 +84,7 @@ class QuorumRoutes:
         node, texts = self._driver.node, RecordTexts(self._metadata.image, self._authorizer, caller)
         offsets = range(node.applied_index, node.first_index - 1, -1)[: request.limit]
         views = []
-        for entry in [node.entry_at(each) for each in offsets]:
+        for entry in [node.entry_at(offset) for offset in offsets]:
             views.append(_entry_view(entry, texts))
             await asyncio.sleep(0)
         return MetadataLogView(views)
@@ -95,12 +95,15 @@ def _entry_view(entry: Entry, texts: RecordTexts) -> MetadataEntryView:
         only = MetadataRecordView("NewTerm", f"a leader begins term {entry.term}")
     elif entry.kind is EntryKind.MEMBERSHIP:
         members = Membership.decode(entry.data).members
-        text = ", ".join(f"{'voter' if each.voter else 'observer'} {each.node_id}" for each in members)
+        text = ", ".join(f"{'voter' if member.voter else 'observer'} {member.node_id}" for member in members)
         only = MetadataRecordView("Membership", text)
     elif len(entry.data) > DECODED_BYTES_MAX:
         only = MetadataRecordView("Records", f"{len(entry.data):,} bytes, too many to decode here")
     else:
-        found = records.decode(entry.data)
-        first = [MetadataRecordView(type(it).__name__, texts.describe_record(it)) for it in found[:RECORDS_SHOWN]]
-        return MetadataEntryView(entry.index, entry.term, first, len(found) - len(first))
+        decoded = records.decode(entry.data)
+        first = [
+            MetadataRecordView(type(record).__name__, texts.describe_record(record))
+            for record in decoded[:RECORDS_SHOWN]
+        ]
+        return MetadataEntryView(entry.index, entry.term, first, len(decoded) - len(first))
     return MetadataEntryView(entry.index, entry.term, [only])

@@ -16,10 +16,11 @@ FRESH_S = 0.5
 
 
 class QuorumState(Struct, frozen=True):
-    """The state of one node. now_ms: the time of the monotonic clock that the status uses."""
+    """One node's view of the quorum."""
 
     status: RaftStatus
     now_ms: int
+    """The present time of the monotonic clock that the status uses."""
 
 
 GET_QUORUM_STATE: RpcMethod[None, QuorumState] = RpcMethod("GetQuorumState", None, QuorumState, TrafficClass.CLIENTS)
@@ -44,6 +45,8 @@ class QuorumStates:
 
     async def fetch_result(self) -> dict[int, QuorumState]:
         """Ask all members now."""
-        nodes = {self._driver.node_id, *(each.node_id for each in self._driver.node.membership.members)}
-        found = await asyncio.gather(*(self._peers.call_or_none(each, None, TIMEOUT_S) for each in sorted(nodes)))
-        return {each.status.node_id: each for each in found if each is not None}
+        nodes = {self._driver.node_id, *(member.node_id for member in self._driver.node.membership.members)}
+        states = await asyncio.gather(
+            *(self._peers.call_or_none(node_id, None, TIMEOUT_S) for node_id in sorted(nodes))
+        )
+        return {state.status.node_id: state for state in states if state is not None}

@@ -53,23 +53,27 @@ class QuorumView(Struct, frozen=True):
 
 def describe_quorum(node_id: int, states: Mapping[int, QuorumState], roles: Sequence[ClusterEvent]) -> QuorumView:
     """Return the view of the node `node_id`. roles: the events of the kind `quorum_role`, oldest first."""
-    term = max(each.status.term for each in states.values())
-    leader = next((it for it in states.values() if it.status.role is Role.LEADER and it.status.term == term), None)
-    members = [_member(each, states.get(each.node_id), leader) for each in (leader or states[node_id]).status.members]
+    term = max(state.status.term for state in states.values())
+    leader = next(
+        (state for state in states.values() if state.status.role is Role.LEADER and state.status.term == term), None
+    )
+    members = [
+        _member(member, states.get(member.node_id), leader) for member in (leader or states[node_id]).status.members
+    ]
     return QuorumView(
-        term,
-        leader.status.node_id if leader else None,
-        max(each.status.commit_index for each in states.values()),
-        "" if leader else _problem(node_id, states[node_id].status.leader_id, members),
-        members,
-        find_elections(roles)[::-1][:ELECTIONS_MAX],
+        term=term,
+        leader=leader.status.node_id if leader else None,
+        commit_index=max(state.status.commit_index for state in states.values()),
+        problem="" if leader else _problem(node_id, states[node_id].status.leader_id, members),
+        members=members,
+        elections=find_elections(roles)[::-1][:ELECTIONS_MAX],
     )
 
 
 def _member(member: Member, own: QuorumState | None, leader: QuorumState | None) -> QuorumMemberView:
     match_index = lag = age_ms = None
     if leader is not None:
-        follower = next((each for each in leader.status.followers if each.node_id == member.node_id), None)
+        follower = next((progress for progress in leader.status.followers if progress.node_id == member.node_id), None)
         match_index = follower.match_index if follower else leader.status.persisted_index
         lag = leader.status.last_index - match_index
         age_ms = leader.now_ms - follower.last_contact_ms if follower else None
@@ -91,8 +95,8 @@ def _problem(node_id: int, followed: int | None, members: Sequence[QuorumMemberV
         return f"Node {node_id} has not joined a quorum yet. Start the other nodes of `controller.quorum.voters`."
     if followed is not None:
         return f"Node {node_id} follows node {followed}, which has not confirmed that it is the leader."
-    voters = [each for each in members if each.is_voter]
-    silent = [str(each.node_id) for each in voters if each.role is None]
+    voters = [member for member in members if member.is_voter]
+    silent = [str(voter.node_id) for voter in voters if voter.role is None]
     reached, needed = len(voters) - len(silent), len(voters) // 2 + 1
     if reached >= needed:
         return f"Node {node_id} reaches {reached} of {len(voters)} voters, which is enough for an election."
@@ -105,7 +109,7 @@ def _problem(node_id: int, followed: int | None, members: Sequence[QuorumMemberV
 
 def find_elections(roles: Sequence[ClusterEvent]) -> list[ElectionView]:
     """Return the elections, oldest first."""
-    found = []
+    elections = []
     campaigns: dict[int, ClusterEvent] = {}
     for event in roles:
         if event.role.endswith("candidate"):
@@ -113,8 +117,8 @@ def find_elections(roles: Sequence[ClusterEvent]) -> list[ElectionView]:
         elif event.role == Role.LEADER.value:
             own = campaigns.get(event.node)
             began_ms, cause = (own.time_ms, own.cause) if own else (None, "")
-            found.append(ElectionView(event.term, event.node, event.time_ms, began_ms, cause))
+            elections.append(ElectionView(event.term, event.node, event.time_ms, began_ms, cause))
             campaigns.clear()
         elif event.broker >= 0:
             campaigns.pop(event.node, None)
-    return found
+    return elections

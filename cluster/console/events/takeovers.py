@@ -75,24 +75,26 @@ class TakeoverWatches:
     def watch_partitions(self, previous_leader: int, moved: Sequence[tuple[UUID, EventPartition]], now_ms: int) -> None:
         """Begin to watch partitions. Call it before they accept records from clients."""
         room = PARTITIONS_LISTED - len(self._watches[previous_leader])
-        found = []
-        for topic_id, state in moved if room else ():
+        if not room:
+            return
+        candidates = []
+        for topic_id, state in moved:
             if partition := self._replicas.partitions.get(TopicIdPartition(topic_id, state.partition)):
-                found.append((partition, replace(state, last_append_ms=_last_append_ms(partition))))
-        found = sorted(found, key=lambda each: -each[1].last_append_ms)[:room]
-        if not found:
+                candidates.append((partition, replace(state, last_append_ms=_last_append_ms(partition))))
+        candidates = sorted(candidates, key=lambda candidate: -candidate[1].last_append_ms)[:room]
+        if not candidates:
             return
         event = ClusterEvent(now_ms, "takeover", self._replicas.node_id, previous_leader, count=len(moved))
-        self._buffer.add_event(replace(event, partitions=tuple(state for _, state in found)))
+        self._buffer.add_event(replace(event, partitions=tuple(state for _, state in candidates)))
         self._watches[previous_leader] += [
             _TakeoverWatch(partition, replace(event, count=1, partitions=(state,)), self._buffer, self._clock)
-            for partition, state in found
+            for partition, state in candidates
         ]
 
     def drop_ended_watches(self) -> None:
         """Make room for new watches, and release the partitions of those that are over: they may be deleted."""
         for watches in self._watches.values():
-            for watch in [each for each in watches if each.is_over]:
+            for watch in [watch for watch in watches if watch.is_over]:
                 watch.end_watch()
                 watches.remove(watch)
 

@@ -27,7 +27,7 @@ async def count_call_errors(
         response = await call
     except grpc.aio.AbortError:
         status, info = Status.FromString(dict(context.trailing_metadata()).get(STATUS_KEY, b"")), ErrorInfo()
-        if any(each.Unpack(info) for each in status.details):
+        if any(detail.Unpack(info) for detail in status.details):
             errors[ErrorCode[info.reason]] += 1
         raise
     if response is not None and not isinstance(response, COUNTED_BY_SERVICES):
@@ -52,9 +52,9 @@ def _count_items(response: Message, errors: Counter[ErrorCode]) -> None:
 @cache
 def _fields_with_errors(kind: Descriptor) -> tuple[FieldDescriptor, ...]:
     return tuple(
-        each
-        for each in kind.fields
-        if (inner := each.message_type)
+        field
+        for field in kind.fields
+        if (inner := field.message_type)
         and inner.file.package == kind.file.package
         and not inner.GetOptions().map_entry
         and (inner is common_pb2.Error.DESCRIPTOR or _fields_with_errors(inner))

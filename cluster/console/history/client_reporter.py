@@ -13,34 +13,36 @@ HOSTS_MAX = 5
 
 async def report_clients(node: ObservedNode, store: SeriesStore) -> NodeClients:
     """Return the clients of a node."""
-    found: dict[tuple[str, str, str, str], ClientConnections] = {}
+    clients: dict[tuple[str, str, str, str], ClientConnections] = {}
     unlisted = 0
-    async for caller, software in in_slices(it for listener in node.listeners for it in listener.list_clients()):
+    async for caller, software in in_slices(
+        client for listener in node.listeners for client in listener.list_clients()
+    ):
         key = (caller.client_id[:NAME_MAX], software[:NAME_MAX], caller.principal[:NAME_MAX], caller.listener)
-        if key not in found and len(found) >= CLIENTS_MAX:
+        if key not in clients and len(clients) >= CLIENTS_MAX:
             unlisted += 1
             continue
-        alike = found.get(key) or found.setdefault(key, ClientConnections(*key))
+        alike = clients.get(key) or clients.setdefault(key, ClientConnections(*key))
         alike.connections += 1
         if len(alike.hosts) < HOSTS_MAX and caller.host not in alike.hosts:
             alike.hosts.append(caller.host)
-    return NodeClients(list(found.values()), unlisted, await _throttled(node), _errors(node, store))
+    return NodeClients(list(clients.values()), unlisted, await _throttled(node), _errors(node, store))
 
 
 async def _throttled(node: ObservedNode) -> list[ThrottledClient]:
-    now_s, now_ms, found = node.clock.now_s(), node.clock.wall_ms(), []
+    now_s, now_ms, throttled = node.clock.now_s(), node.clock.wall_ms(), []
     async for (quota, user, client_id), bucket in in_slices(node.quotas.list_buckets()):
         if now_s - bucket.throttled_s < HOUR_S:
             delay_ms = int(max(-bucket.left / bucket.rate - (now_s - bucket.at_s), 0) * 1000)
             last_ms = now_ms - int((now_s - bucket.throttled_s) * 1000)
             names = quota, user[:NAME_MAX], client_id[:NAME_MAX]
-            found.append(ThrottledClient(node.config.node_id, *names, bucket.rate, delay_ms, last_ms))
-    return found[-CLIENTS_MAX:]
+            throttled.append(ThrottledClient(node.config.node_id, *names, bucket.rate, delay_ms, last_ms))
+    return throttled[-CLIENTS_MAX:]
 
 
 def _errors(node: ObservedNode, store: SeriesStore) -> dict[str, int]:
-    then_s, found = node.clock.wall_ms() // 1000 - HOUR_S, {}
+    then_s, errors = node.clock.wall_ms() // 1000 - HOUR_S, {}
     for code, count in node.counters.traffic.errors.items():
         if recent := count - int(sum(store.sample_at(SeriesKey("error", code.name), then_s))):
-            found[code.name] = recent
-    return found
+            errors[code.name] = recent
+    return errors

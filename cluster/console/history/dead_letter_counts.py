@@ -51,26 +51,28 @@ class DeadLetterCount:
             del self._waiting[: self._log_start - self._start]
             self._start = self._log_start
 
-    async def read_on(self) -> None:
+    async def read_more(self) -> None:
         """Read the next READ_BYTES."""
         self._drop_deleted()
         try:
-            found = await read_without_blocking(partial(self._partition.read_to_high_watermark, self._end, READ_BYTES))
-            async for record in in_slices(decode_batches(bytes(found.batches), max_bytes=UNPACKED_BYTES_MAX), 10):
+            fetched = await read_without_blocking(
+                partial(self._partition.read_to_high_watermark, self._end, READ_BYTES)
+            )
+            async for record in in_slices(decode_batches(bytes(fetched.batches), max_bytes=UNPACKED_BYTES_MAX), 10):
                 if record.offset >= self._end:
                     self._apply(record)
         except OttlaError:
             # The count stays unknown. The page of the dead letters reads the topic itself, and shows the error.
             self._is_unreadable = True
             return
-        self._waiting += bytes(max(found.next_offset - self._end, 0))
+        self._waiting += bytes(max(fetched.next_offset - self._end, 0))
 
     def _apply(self, record: Record) -> None:
-        found = read(*record)
+        decoded = read(*record)
         self._waiting += bytes(record.offset + 1 - self._end)
-        if isinstance(found, DeadLetterDecision):
-            for number in found.about:
+        if isinstance(decoded, DeadLetterDecision):
+            for number in decoded.about:
                 if self._start <= number < record.offset:
-                    self._waiting[number - self._start] = found.verdict is DeadLetterVerdict.EDITED
-        elif found is not None:
+                    self._waiting[number - self._start] = decoded.verdict is DeadLetterVerdict.EDITED
+        elif decoded is not None:
             self._waiting[-1] = 1

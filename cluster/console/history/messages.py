@@ -14,16 +14,16 @@ KEYS_MAX = 1000
 
 
 class ReplicaState(Struct, frozen=True, array_like=True, gc=False):
-    """One replica. high_watermark_before: at `GetNodeState.before_s`, -1 if unknown. behind: on the leader, the records
-    that each follower lacks, if it has reported its position.
-    """
+    """A node's report of one of its replicas."""
 
     size_bytes: int
     log_start: int
     log_end: int
     high_watermark: int
     high_watermark_before: int = -1
+    """The high watermark at `GetNodeState.before_s`, or -1 if it is unknown."""
     behind: dict[int, int] = {}
+    """On the leader: how many records each follower lacks, if it has reported its position."""
 
 
 class TrafficRates(Struct, frozen=True, array_like=True, gc=False):
@@ -36,11 +36,13 @@ class TrafficRates(Struct, frozen=True, array_like=True, gc=False):
 
 
 class TopicState(Struct, frozen=True, array_like=True, gc=False):
-    """A topic's replicas on one node, by partition. dead_letters: those that wait, if the node has counted them."""
+    """A node's report of one topic."""
 
     replicas: dict[int, ReplicaState]
+    """The node's replicas, by partition."""
     rates: TrafficRates = TrafficRates()
     dead_letters: int | None = None
+    """How many dead letters wait, if the node has counted them."""
 
 
 class FollowerLag(Struct):
@@ -81,18 +83,19 @@ class NodeVitals(Struct, frozen=True, kw_only=True):
 
 
 class NodeState(Struct, frozen=True):
-    """One node's part of the cluster. step_s: of its history of topics and groups. groups_left_out: for their size.
-    group_partitions: the number of partitions of `__consumer_offsets` whose groups it has loaded.
-    """
+    """One node's part of the cluster's state."""
 
     status: NodeVitals
     step_s: int = 5
+    """The time between two samples in its history of topics and groups."""
     before_s: int = 0
     topics: dict[str, TopicState] = {}
     groups: list[GroupState] = []
     groups_left_out: int = 0
+    """How many groups did not fit into the report."""
     followers: list[FollowerLag] = []
     group_partitions: int = 0
+    """The number of partitions of `__consumer_offsets` whose groups it has loaded."""
 
 
 class ClientConnections(Struct):
@@ -119,12 +122,14 @@ class ThrottledClient(Struct, frozen=True):
 
 
 class NodeClients(Struct, frozen=True):
-    """The clients of one node. unlisted: connections beyond the list's limit. errors: by code, in the last hour."""
+    """The clients of one node."""
 
     clients: list[ClientConnections]
     unlisted: int
+    """How many connections did not fit into `clients`."""
     throttled: list[ThrottledClient]
     errors: dict[str, int]
+    """The errors of the last hour, by code."""
 
 
 class NodeSupportFiles(Struct, frozen=True):
@@ -149,9 +154,10 @@ class SampleGrid(Struct, frozen=True):
 
 
 class GetNodeState(Struct, frozen=True, tag="state"):
-    """Request a NodeState. before_s: the time that trends compare with."""
+    """Request a NodeState."""
 
     before_s: int
+    """The time that trends compare with."""
 
 
 class GetSamples(Struct, frozen=True, tag="samples"):
@@ -170,10 +176,11 @@ class GetSupportFiles(Struct, frozen=True, tag="support"):
 
 
 class StateReply(Struct, frozen=True):
-    """A node's answer. Each field belongs to one request. samples: for each key and time; empty where there is none."""
+    """A node's reply. Each field answers one kind of request."""
 
     state: NodeState | None = None
     samples: list[list[list[float]]] = []
+    """One sample for each key and time; it is empty where the node has none."""
     clients: NodeClients | None = None
     support: NodeSupportFiles | None = None
 

@@ -33,11 +33,12 @@ _URL_LOGIN = re.compile(r"://[^/\s]*@")
 
 
 class NodeObserver:
-    """Owns the sampler, and the tasks of requests to other nodes. nodes: sends requests to any node."""
+    """Owns the sampler, and the tasks of requests to other nodes."""
 
     def __init__(self, node: ObservedNode, rpc: PeerRpc) -> None:
         self.node = node
         self.nodes = rpc.register(ASK_STATE, self)
+        """Sends requests to any node."""
         self._sampler = NodeSampler(node)
         self._reporter = StateReporter(node, self._sampler)
         self._reporting = asyncio.Lock()
@@ -72,19 +73,19 @@ class NodeObserver:
                 return StateReply(support=await self._support_files())
 
     async def _samples(self, query: GetSamples) -> list[list[list[float]]]:
-        found, values = [], 0
+        samples, values = [], 0
         for key in query.keys:
-            found.append([self._sampler.sample_at(key, at_s) async for at_s in in_slices(query.grid.times_s, 50)])
-            values += sum(map(len, found[-1]))
+            samples.append([self._sampler.sample_at(key, at_s) async for at_s in in_slices(query.grid.times_s, 50)])
+            values += sum(map(len, samples[-1]))
             if values > REPLY_VALUES_MAX:
                 raise InvalidRequestError(f"the samples have more than {REPLY_VALUES_MAX} values: ask for fewer")
             await asyncio.sleep(0)
-        return found
+        return samples
 
     async def _support_files(self) -> NodeSupportFiles:
         config = self.node.config
         # The text of a `Secret` does not contain it.
-        settings = {each.encode_name: str(getattr(config, each.name)) for each in msgspec.structs.fields(config)}
+        settings = {field.encode_name: str(getattr(config, field.name)) for field in msgspec.structs.fields(config)}
         settings = {key: _URL_LOGIN.sub(f"://{HIDDEN}@", value) for key, value in settings.items()}
         settings |= {f"cluster:{key}": value for key, value in self.node.metadata.image.cluster_config.items()}
         metrics = await render(await self.node.metrics.families(""), openmetrics=False)

@@ -105,20 +105,24 @@ class NodeSampler:
         produce, publish = (counters.requests.durations.get(name) or Durations() for name in ACKNOWLEDGED)
         acks = list(map(int.__add__, produce.buckets, publish.buckets))
         buckets = [sum(acks[: FIRST_BUCKET + 1]), *acks[FIRST_BUCKET + 1 : LAST_BUCKET], sum(acks[LAST_BUCKET:])]
-        connections = sum(each.connections for each in self._node.listeners)
+        connections = sum(listener.connections for listener in self._node.listeners)
         return [*traffic, now_s, time.process_time(), connections, self._disk_used, *buckets]
 
     async def _sample_topics(self) -> None:
         rows: dict[str, list[float]] = {}
         traffic, unused = self._node.counters.traffic.topics, TopicCounters()
-        async for each in in_slices(list(self._node.replicas.partitions.values())):
-            row = rows.get(each.topic)
+        async for partition in in_slices(list(self._node.replicas.partitions.values())):
+            row = rows.get(partition.topic)
             if row is None:
-                row = rows[each.topic] = [*read_traffic(traffic.get(each.topic, unused)), 0, *self._unknown(each.topic)]
-            if TOPIC_HIGH_WATERMARKS + each.identity.partition < len(row):
-                row[TOPIC_HIGH_WATERMARKS + each.identity.partition] = each.high_watermark
-            if isinstance(each.role, LeaderState):
-                row[TOPIC_SIZE] += each.log.size_bytes
+                row = rows[partition.topic] = [
+                    *read_traffic(traffic.get(partition.topic, unused)),
+                    0,
+                    *self._unknown(partition.topic),
+                ]
+            if TOPIC_HIGH_WATERMARKS + partition.identity.partition < len(row):
+                row[TOPIC_HIGH_WATERMARKS + partition.identity.partition] = partition.high_watermark
+            if isinstance(partition.role, LeaderState):
+                row[TOPIC_SIZE] += partition.log.size_bytes
         # Consume and Pull also deliver topics of which this node has no replica.
         async for topic, counters in in_slices(list(traffic.items())):
             if topic not in rows and (high_watermarks := self._unknown(topic)):
@@ -140,5 +144,5 @@ class NodeSampler:
                     self.store.add_sample(SeriesKey("offsets", topic, group), row)
 
     def _unknown(self, topic: str) -> list[float]:
-        found = self._node.metadata.image.topic(topic)
-        return [] if found is None else [UNKNOWN] * len(found.partitions)
+        topic_image = self._node.metadata.image.topic(topic)
+        return [] if topic_image is None else [UNKNOWN] * len(topic_image.partitions)

@@ -20,11 +20,13 @@ SERIES_MAX = 10_000
 
 
 class SeriesKey(NamedTuple):
-    """Names a series. name: of a topic or an error code. group: only for offsets."""
+    """Names a series."""
 
     kind: Literal["node", "topic", "offsets", "error"]
     name: str = ""
+    """The topic or the error code."""
     group: str = ""
+    """Only a series of offsets has a group."""
 
 
 class SampleSeries:
@@ -111,11 +113,11 @@ class SeriesStore:
 
     def end_round(self) -> None:
         """Choose the next step, and drop series that ended an hour ago, or all ended ones if there is no room."""
-        self._step_s = next((each for each in STEPS_S if self._values <= each * VALUES_PER_S), STEPS_S[-1])
+        self._step_s = next((step_s for step_s in STEPS_S if self._values <= step_s * VALUES_PER_S), STEPS_S[-1])
         self._used_s = {step_s: at_s for step_s, at_s in self._used_s.items() if at_s > self._round_s - HOUR_S}
         self._used_s[self._step_s] = self._round_s
         oldest_s = self._round_s - (HOUR_S if len(self._series) < SERIES_MAX else 0)
-        for key in [key for key, each in self._series.items() if each.last_s < oldest_s]:
+        for key in [key for key, series in self._series.items() if series.last_s < oldest_s]:
             del self._series[key]
 
     def sample_at(self, key: SeriesKey, at_s: int) -> list[float]:

@@ -52,9 +52,9 @@ class StateReporter:
         # A topic without a replica on this node may still have traffic here, from Consume and Pull.
         by_topic: dict[str, list[Partition]] = {topic: [] for topic in self._node.counters.traffic.topics}
         lost_logs = 0
-        async for each in in_slices(list(self._node.replicas.partitions.values())):
-            by_topic.setdefault(each.topic, []).append(each)
-            lost_logs += each.offline is not None
+        async for partition in in_slices(list(self._node.replicas.partitions.values())):
+            by_topic.setdefault(partition.topic, []).append(partition)
+            lost_logs += partition.offline is not None
         dead_letters = await self._count_dead_letters(by_topic)
         # Offsets first: a lag is then too large by the records of a moment, and never negative.
         loaded = sum(shard.is_loaded for shard in self._node.coordinators.shards())
@@ -66,12 +66,22 @@ class StateReporter:
         async for topic, partitions in in_slices(by_topic.items(), 20):
             before = self._sampler.sample_at(SeriesKey("topic", topic), before_s)[TOPIC_HIGH_WATERMARKS:]
             replicas = {
-                it.identity.partition: self._replica(it, before, followers) async for it in in_slices(partitions, 40)
+                partition.identity.partition: self._replica(partition, before, followers)
+                async for partition in in_slices(partitions, 40)
             }
             topics[topic] = TopicState(replicas, self._rates(topic), dead_letters.get(topic))
-            logs_bytes += sum(each.size_bytes for each in replicas.values())
+            logs_bytes += sum(replica.size_bytes for replica in replicas.values())
         status, step_s = await self._status(logs_bytes, lost_logs), self._sampler.store.coarsest_step_s
-        return NodeState(status, step_s, before_s, topics, groups, left_out, list(followers.values()), loaded)
+        return NodeState(
+            status=status,
+            step_s=step_s,
+            before_s=before_s,
+            topics=topics,
+            groups=groups,
+            groups_left_out=left_out,
+            followers=list(followers.values()),
+            group_partitions=loaded,
+        )
 
     def _replica(self, partition: Partition, before: list[float], followers: dict[int, FollowerLag]) -> ReplicaState:
         log, role, behind = partition.log, partition.role, {}
@@ -88,7 +98,12 @@ class StateReporter:
                         total.lag_ms = max(total.lag_ms, self._node.clock.now_ms() - progress.caught_up_ms)
         earlier = offset_in(before, partition.identity.partition)
         return ReplicaState(
-            log.size_bytes, partition.start_offset, log.log_end_offset, partition.high_watermark, earlier, behind
+            size_bytes=log.size_bytes,
+            log_start=partition.start_offset,
+            log_end=log.log_end_offset,
+            high_watermark=partition.high_watermark,
+            high_watermark_before=earlier,
+            behind=behind,
         )
 
     def _rates(self, topic: str) -> TrafficRates:
@@ -103,19 +118,28 @@ class StateReporter:
         return TrafficRates(*(max(now - then, 0) / (now_s - then_s) for now, then in pairs))
 
     async def _count_dead_letters(self, by_topic: dict[str, list[Partition]]) -> dict[str, int | None]:
-        found = (each for topic, them in by_topic.items() if topic.endswith(f".{DEAD_LETTERS}") for each in them)
-        led = [(it, it.leader_epoch) for it in found if isinstance(it.role, LeaderState) and not it.identity.partition]
+        replicas = (
+            partition
+            for topic, partitions in by_topic.items()
+            if topic.endswith(f".{DEAD_LETTERS}")
+            for partition in partitions
+        )
+        led = [
+            (partition, partition.leader_epoch)
+            for partition in replicas
+            if isinstance(partition.role, LeaderState) and not partition.identity.partition
+        ]
         self._dead_letters = {key: self._dead_letters.get(key) or DeadLetterCount(key[0]) for key in led}
-        for count in [each for each in self._dead_letters.values() if each.is_behind][:DEAD_LETTER_READS]:
-            await count.read_on()
-        return {key[0].topic: each.waiting async for key, each in in_slices(self._dead_letters.items(), 10)}
+        for count in [count for count in self._dead_letters.values() if count.is_behind][:DEAD_LETTER_READS]:
+            await count.read_more()
+        return {key[0].topic: count.waiting async for key, count in in_slices(self._dead_letters.items(), 10)}
 
     async def _status(self, logs_bytes: int, lost_logs: int) -> NodeVitals:
         node = self._node
         if self._process is None or node.clock.now_ms() - self._process_ms > PROCESS_FRESH_MS:
             self._version = self._version or await asyncio.to_thread(version, "ottla")
             self._process, self._process_ms = await asyncio.to_thread(process_facts), node.clock.now_ms()
-        expiry_s = min((at_s for each in node.counters.tls.values() for at_s in each.expiry_s.values()), default=None)
+        expiry_s = min((at_s for tls in node.counters.tls.values() for at_s in tls.expiry_s.values()), default=None)
         free_bytes, total_bytes = self._disk_bytes()
         return NodeVitals(
             version=self._version,
@@ -129,9 +153,9 @@ class StateReporter:
             memory_bytes=self._process.memory_bytes,
             open_files=self._process.open_files,
             open_files_max=self._process.max_files,
-            connections=sum(each.connections for each in node.listeners),
+            connections=sum(listener.connections for listener in node.listeners),
             certificate_expiry_ms=None if expiry_s is None else int(expiry_s * 1000),
-            certificates_invalid=any(each.is_outdated for each in node.counters.tls.values()),
+            certificates_invalid=any(tls.is_outdated for tls in node.counters.tls.values()),
             lost_logs=lost_logs,
             stray_logs=len(await node.replicas.stray_logs.all()),
             damaged_replicas=node.repairs.count_damaged_replicas(),
@@ -146,8 +170,8 @@ class StateReporter:
 
     def _cpu(self) -> float:
         last_s = self._node.clock.wall_ms() // 1000 - 1
-        now, then = (self._sampler.sample_at(NODE, at_s) for at_s in (last_s, last_s - RATE_S))
-        if not now or not then or now[NodeColumn.TIME_S] <= then[NodeColumn.TIME_S]:
+        latest, earlier = (self._sampler.sample_at(NODE, at_s) for at_s in (last_s, last_s - RATE_S))
+        if not latest or not earlier or latest[NodeColumn.TIME_S] <= earlier[NodeColumn.TIME_S]:
             return 0.0
-        used_s, passed_s = (now[each] - then[each] for each in (NodeColumn.CPU_S, NodeColumn.TIME_S))
+        used_s, passed_s = (latest[column] - earlier[column] for column in (NodeColumn.CPU_S, NodeColumn.TIME_S))
         return round(used_s / passed_s, 3)

@@ -35,7 +35,7 @@ class ConsoleApi:
     def __init__(
         self, parts: SiteParts, security: Mapping[str, ListenerSecurity], operations: OperationRunner, calls: OpenCalls
     ) -> None:
-        """security: by listener. calls: ends the requests when the node stops."""
+        """Take the security of each listener by its name. `calls` ends the requests when the node stops."""
         self._parts = parts
         self._security = security
         self._operations = operations
@@ -69,8 +69,10 @@ class ConsoleApi:
             body = await _read_body(request, sender, 0 if request.method == "GET" else BODY_BYTES_MAX)
             slot = self._requests.hold_slot(client_of(caller))
         with slot:
-            asked = ApiRequest(request.method, request.path, request.query, body, visitor.caller)
-            return await sender.unless_disconnected(self._run(asked, sender, visitor, accepts_gzip(request.headers)))
+            api_request = ApiRequest(request.method, request.path, request.query, body, visitor.caller)
+            return await sender.unless_disconnected(
+                self._run(api_request, sender, visitor, accepts_gzip(request.headers))
+            )
 
     async def _run(
         self, request: ApiRequest, sender: HttpPeer, visitor: ConsoleVisitor, may_compress: bool

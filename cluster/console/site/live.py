@@ -53,6 +53,7 @@ class LiveRoutes:
         """Send the result of each path at once, and again whenever it has changed, at most once a second."""
         loop = asyncio.get_running_loop()
         sent: dict[str, LiveUpdate] = {}
+        # A generator must not yield inside a TaskGroup. The `finally` below cancels and awaits these tasks.
         tasks = {loop.create_task(self._evaluate(caller, path)) for path in set(request.path)}
         try:
             while tasks:

@@ -21,10 +21,10 @@ class ConsoleNode(msgspec.Struct, frozen=True):
 def console_nodes(image: MetadataImage, listener: str, *, uses_tls: bool) -> list[ConsoleNode]:
     """Return the nodes that have an HTTP listener of this name, by id."""
     scheme = "https" if uses_tls else "http"
-    found = []
+    nodes = []
     for node_id, broker in sorted(image.brokers.items()):
         host, port = broker.listeners.get(listener, ("", 0))
         if _HOST.fullmatch(host):
             suffix = "" if port == _DEFAULT_PORTS[scheme] else f":{port}"
-            found.append(ConsoleNode(node_id, f"{scheme}://{host.lower()}{suffix}", broker.fenced))
-    return found
+            nodes.append(ConsoleNode(node_id, f"{scheme}://{host.lower()}{suffix}", broker.fenced))
+    return nodes

@@ -18,10 +18,12 @@ class AnonymousAccess:
     """
 
     def __init__(self, bound: Mapping[str, Endpoint], security: Mapping[str, ListenerSecurity]) -> None:
-        """bound, security: by listener. On a node without gRPC listeners, the Kafka listeners decide."""
+        """Take the listeners by name. On a node without gRPC listeners, the Kafka listeners decide."""
         self._bound = bound
-        deciding = [it for it in bound.values() if it.is_grpc] or [it for it in bound.values() if it.is_kafka]
-        self._open_hosts = {each.host for each in deciding if not security[each.name].requires_login}
+        deciding = [endpoint for endpoint in bound.values() if endpoint.is_grpc] or [
+            endpoint for endpoint in bound.values() if endpoint.is_kafka
+        ]
+        self._open_hosts = {endpoint.host for endpoint in deciding if not security[endpoint.name].requires_login}
 
     def admit_anonymous(self, caller: Caller, local_address: str) -> None:
         """Raise ConsoleDeniedError unless the caller can reach a listener without logins.

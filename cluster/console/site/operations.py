@@ -27,7 +27,7 @@ class OperationRunner:
     """Finds the operation for a request and encodes its result."""
 
     def __init__(self, tables: Sequence[ApiRoutes], worker: ApiRelay) -> None:
-        """worker: gets the requests that match no table."""
+        """Requests that match none of the tables go to `worker`."""
         self._tables = tables
         self._worker = worker
 

@@ -11,7 +11,7 @@ class RequestSlots:
     """Counts the running requests of one kind, in total and by client."""
 
     def __init__(self, kind: str, total_max: int, per_client_max: int) -> None:
-        """kind: names the requests in an error."""
+        """Errors name the requests as `kind`."""
         self._kind = kind
         self._total_max = total_max
         self._per_client_max = per_client_max

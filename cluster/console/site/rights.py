@@ -62,4 +62,4 @@ class RightsRoutes:
 
 
 def _changes_something(row: str) -> bool:
-    return row not in _ONLY_READING and any(each not in _DESCRIBING for each in REQUIRED[row].rights.values())
+    return row not in _ONLY_READING and any(operation not in _DESCRIBING for operation in REQUIRED[row].rights.values())

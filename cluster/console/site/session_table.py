@@ -14,19 +14,17 @@ HANDOVER_PERIOD_MS = 30_000
 
 
 class ConsoleSession(msgspec.Struct, frozen=True):
-    """One login with a password.
-
-    credentials: identifies the user's password at the time of the login. handover_used_ms: the expiry of the last
-    handover that was used; this one and all earlier ones are invalid.
-    """
+    """One login with a password."""
 
     session_id: str
     secret: str
     user: str
     credentials: bytes
+    """Identifies the user's password at the time of the login."""
     listener: str
     expires_ms: int
     handover_used_ms: int = 0
+    """The expiry of the last handover that was used. That one and all earlier ones are invalid."""
     has_ended: bool = False
 
     def __repr__(self) -> str:
@@ -71,10 +69,11 @@ def is_same_secret(given: str, expected: str) -> bool:
 
 
 class KnownSession(NamedTuple):
-    """A session. compared_s: when this node last compared it with the other nodes."""
+    """A session in this node's table."""
 
     session: ConsoleSession
     compared_s: float
+    """When this node last compared it with the other nodes."""
 
 
 class SessionTable:

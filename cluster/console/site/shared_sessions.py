@@ -25,10 +25,11 @@ UNKNOWN_PER_S = 5
 
 
 class SessionExchange(msgspec.Struct, frozen=True):
-    """The request and the reply between two nodes. session: None if the sender does not know it."""
+    """The request and the reply between two nodes."""
 
     session_id: str
     session: ConsoleSession | None
+    """None if the sender does not know the session."""
 
 
 EXCHANGE_SESSION: RpcMethod[SessionExchange, SessionExchange] = RpcMethod(
@@ -79,9 +80,12 @@ class SharedSessions:
 
     async def _exchange(self, session_id: str, timeout_s: float) -> None:
         request = SessionExchange(session_id, self.known_session(session_id))
-        others = [each for each in self._metadata.image.brokers.values() if each.node_id != self._node_id]
+        others = [broker for broker in self._metadata.image.brokers.values() if broker.node_id != self._node_id]
         await asyncio.gather(
-            *(self._ask(each.node_id, request, COMPARE_TIMEOUT_S if each.fenced else timeout_s) for each in others)
+            *(
+                self._ask(broker.node_id, request, COMPARE_TIMEOUT_S if broker.fenced else timeout_s)
+                for broker in others
+            )
         )
 
     async def _ask(self, node_id: int, request: SessionExchange, timeout_s: float) -> None:

@@ -44,15 +44,15 @@ class StaticFiles:
     async def file_response(self, name: str, headers: Mapping[str, str]) -> HttpResponse:
         """Return a file, 304 if the client has it, or 404. headers: those of the request."""
         content_type = CONTENT_TYPES.get(Path(name).suffix)
-        found = await run_in_cpu_thread(self._load, name) if content_type and _NAME.fullmatch(name) else None
-        if content_type is None or found is None:
+        file = await run_in_cpu_thread(self._load, name) if content_type and _NAME.fullmatch(name) else None
+        if content_type is None or file is None:
             return refusal(404, "the console has no such file")
-        caching = [("ETag", found.etag), ("Cache-Control", "no-cache"), ("Vary", "Accept-Encoding")]
-        if found.etag in headers.get("if-none-match", ""):
+        caching = [("ETag", file.etag), ("Cache-Control", "no-cache"), ("Vary", "Accept-Encoding")]
+        if file.etag in headers.get("if-none-match", ""):
             return HttpResponse(304, content_type, [], caching)
         if accepts_gzip(headers):
-            return HttpResponse(200, content_type, [found.compressed], [*caching, GZIP_HEADER])
-        return HttpResponse(200, content_type, [found.plain], caching)
+            return HttpResponse(200, content_type, [file.compressed], [*caching, GZIP_HEADER])
+        return HttpResponse(200, content_type, [file.plain], caching)
 
     async def page_response(self, root: str) -> HttpResponse:
         """Return `index.html`. root: the URL of the console's first page, relative to the requested one."""
@@ -66,10 +66,10 @@ class StaticFiles:
         if not path.is_file():
             return None
         modified_ns = path.stat().st_mtime_ns
-        found = self._files.get(name.lower())
-        if found is None or found.modified_ns != modified_ns:
+        file = self._files.get(name.lower())
+        if file is None or file.modified_ns != modified_ns:
             plain = path.read_bytes()
             etag = f'W/"{hashlib.blake2b(plain, digest_size=12).hexdigest()}"'
-            found = _StaticFile(modified_ns, etag, plain, zlib.compress(plain, wbits=GZIP_FORMAT))
-            self._files[name.lower()] = found
-        return found
+            file = _StaticFile(modified_ns, etag, plain, zlib.compress(plain, wbits=GZIP_FORMAT))
+            self._files[name.lower()] = file
+        return file

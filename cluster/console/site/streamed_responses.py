@@ -63,7 +63,7 @@ class StreamedResponse:
     """The response to one request. Its methods raise OSError if the client does not read."""
 
     def __init__(self, response: ResponseWriter, visitor: ConsoleVisitor, calls: OpenCalls, clock: Clock) -> None:
-        """calls: ends the response when the node stops."""
+        """`calls` ends the response when the node stops."""
         self._response = response
         self._visitor = visitor
         self._calls = calls

@@ -29,13 +29,14 @@ HANDOVER = "console handover"
 
 
 class SiteParts(NamedTuple):
-    """The parts of a node that the console's HTTP layer needs. sessions: None if no HTTP listener uses SASL."""
+    """The parts of a node that the console's HTTP layer needs."""
 
     config: NodeConfig
     metadata: Metadata
     clock: Clock
     anonymous: AnonymousAccess
     sessions: SharedSessions | None
+    """None if no HTTP listener uses SASL."""
 
 
 class ConsoleVisitor:
@@ -118,7 +119,7 @@ class ConsoleVisitor:
         return self._security.authenticator, self._parts.sessions
 
     async def _session_of_cookie(self) -> ConsoleSession | None:
-        cookies = (each.strip().partition("=") for each in self._request.headers.get("cookie", "").split(";"))
+        cookies = (pair.strip().partition("=") for pair in self._request.headers.get("cookie", "").split(";"))
         own_name = self._cookie_name()
         cookie = next((value for name, _, value in cookies if name == own_name), "")
         session = await self._valid_session(cookie) if cookie else None
@@ -140,7 +141,9 @@ class ConsoleVisitor:
         except ValueError:
             return False
         names = self._parts.config.http_allowed_hosts.lower().replace(",", " ").split()
-        return is_loopback(host) or host in names or any(urlsplit(it.url).hostname == host for it in self.list_nodes())
+        return (
+            is_loopback(host) or host in names or any(urlsplit(node.url).hostname == host for node in self.list_nodes())
+        )
 
     def _continue_session(self, session: ConsoleSession) -> Caller:
         self.session = session

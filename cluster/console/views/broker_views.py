@@ -62,23 +62,23 @@ class BrokerViews:
         totals = await self._sources.partitions.count_partitions()
         brokers = [
             BrokerDetail(
-                node_id,
-                node_condition(state, node_id),
-                node.lease.holds and node_id == node.driver.node.leader_id,
-                each.rack,
-                {name: f"{host}:{port}" for name, (host, port) in each.listeners.items()},
-                each.broker_epoch,
-                totals.led[node_id],
-                totals.preferred[node_id],
-                totals.replicas[node_id],
-                totals.out_of_sync[node_id],
-                node.clock.off_ms.get(node_id, 0),
-                state.nodes[node_id].status if node_id in state.nodes else None,
+                node_id=node_id,
+                condition=node_condition(state, node_id),
+                is_controller=node.lease.holds and node_id == node.driver.node.leader_id,
+                rack=broker.rack,
+                listeners={name: f"{host}:{port}" for name, (host, port) in broker.listeners.items()},
+                broker_epoch=broker.broker_epoch,
+                leads=totals.led[node_id],
+                preferred=totals.preferred[node_id],
+                replicas=totals.replicas[node_id],
+                out_of_sync=totals.out_of_sync[node_id],
+                clock_off_ms=node.clock.off_ms.get(node_id, 0),
+                status=state.nodes[node_id].status if node_id in state.nodes else None,
             )
-            for node_id, each in sorted(state.image.brokers.items())
+            for node_id, broker in sorted(state.image.brokers.items())
         ]
-        followers = [follower for each in state.nodes.values() for follower in each.followers]
-        slow = [each for each in followers if each.out_of_sync or each.lag_ms > SLOW_FOLLOWER_MS]
+        followers = [follower for report in state.nodes.values() for follower in report.followers]
+        slow = [follower for follower in followers if follower.out_of_sync or follower.lag_ms > SLOW_FOLLOWER_MS]
         return BrokerList(brokers, followers, slow, state.missing_nodes)
 
     @route("GET", "/support/{node_id}")
@@ -94,8 +94,6 @@ class BrokerViews:
 def node_condition(state: SurveyedCluster, node_id: int) -> NodeCondition:
     """Return the condition of a registered node. A node that only does not answer the console is still serving."""
     broker = state.image.brokers[node_id]
-    if broker.fenced:
-        return "fenced" if node_id in state.nodes else "unreachable"
-    if not state.has_controller:
+    if broker.fenced or not state.has_controller:
         return "fenced" if node_id in state.nodes else "unreachable"
     return "stopping" if broker.in_controlled_shutdown else "serving"

@@ -52,25 +52,29 @@ class ClientViews:
         rights = self._sources.rights_of(caller)
         rights.require_cluster_right("/api/v1/clients")
         state = await self._sources.survey.current_state()
-        found = await self._results.get_result(None, state.at_ms, self._collect_activity)
-        return found if rights.has_cluster_right("DescribeClientQuotas") else replace(found, throttled=[], quotas=None)
+        activity = await self._results.get_result(None, state.at_ms, self._collect_activity)
+        return (
+            activity
+            if rights.has_cluster_right("DescribeClientQuotas")
+            else replace(activity, throttled=[], quotas=None)
+        )
 
     async def _collect_activity(self) -> ClientActivity:
         replies, missing = await self._sources.survey.ask_nodes(GetNodeClients())
-        nodes = [each.clients for each in replies.values() if each.clients is not None]
+        nodes = [reply.clients for reply in replies.values() if reply.clients is not None]
         alike: dict[tuple[str, str, str, str], ClientConnections] = {}
-        async for each in in_slices(client for node in nodes for client in node.clients):
-            key = (each.client_id, each.software, each.principal, each.listener)
+        async for client in in_slices(client for node in nodes for client in node.clients):
+            key = (client.client_id, client.software, client.principal, client.listener)
             total = alike.setdefault(key, ClientConnections(*key))
-            total.connections += each.connections
-            total.hosts = sorted({*total.hosts, *each.hosts})[:HOSTS_MAX]
-        clients = sorted(alike.values(), key=lambda each: -each.connections)
+            total.connections += client.connections
+            total.hosts = sorted({*total.hosts, *client.hosts})[:HOSTS_MAX]
+        clients = sorted(alike.values(), key=lambda client: -client.connections)
         quotas = islice(self._sources.node.metadata.image.quotas.items(), CLIENTS_MAX)
         return ClientActivity(
-            clients[:CLIENTS_MAX],
-            sum(each.unlisted for each in nodes) + sum(each.connections for each in clients[CLIENTS_MAX:]),
-            dict(sum((Counter(each.errors) for each in nodes), Counter[str]()).most_common()),
-            [throttled for each in nodes for throttled in each.throttled],
-            missing,
-            [ConfiguredQuota(dict(entity), dict(rates)) for entity, rates in quotas],
+            clients=clients[:CLIENTS_MAX],
+            unlisted=sum(node.unlisted for node in nodes) + sum(client.connections for client in clients[CLIENTS_MAX:]),
+            errors=dict(sum((Counter(node.errors) for node in nodes), Counter[str]()).most_common()),
+            throttled=[throttled for node in nodes for throttled in node.throttled],
+            missing_nodes=missing,
+            quotas=[ConfiguredQuota(dict(entity), dict(rates)) for entity, rates in quotas],
         )

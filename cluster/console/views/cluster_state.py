@@ -11,16 +11,16 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 
 
 class SurveyedCluster(NamedTuple):
-    """The cluster at one moment.
-
-    nodes: those that have answered. groups: with their coordinators. next_records: those that groups read next.
-    """
+    """The cluster at one moment."""
 
     at_ms: int
     image: MetadataImage
     nodes: Mapping[int, NodeState]
+    """The reports of the nodes that have answered."""
     groups: Mapping[str, tuple[int, GroupState]] = {}
+    """Each group with the id of its coordinator."""
     next_records: Mapping[CommittedPosition, NextRecord] = {}
+    """The records that groups read next."""
 
     @property
     def missing_nodes(self) -> list[int]:
@@ -37,13 +37,13 @@ class SurveyedCluster(NamedTuple):
         """Whether all coordinators have reported all their groups."""
         topic = self.image.topic(OFFSETS_TOPIC)
         loaded = sum(node.group_partitions for node in self.nodes.values())
-        is_cut = any(node.groups_left_out for node in self.nodes.values())
-        return self.has_controller and not is_cut and (topic is None or loaded >= len(topic.partitions))
+        is_incomplete = any(node.groups_left_out for node in self.nodes.values())
+        return self.has_controller and not is_incomplete and (topic is None or loaded >= len(topic.partitions))
 
     @property
     def step_s(self) -> int:
         """The shortest step for which all nodes have an hour of topics and groups."""
-        return max((each.step_s for each in self.nodes.values()), default=1)
+        return max((node.step_s for node in self.nodes.values()), default=1)
 
     def topic_on(self, node_id: int, topic: str) -> TopicState | None:
         """Return a node's report of a topic."""
@@ -52,10 +52,10 @@ class SurveyedCluster(NamedTuple):
 
     def replica_on(self, node_id: int, topic: str, partition: int) -> ReplicaState | None:
         """Return a node's report of its replica."""
-        found = self.topic_on(node_id, topic)
-        return None if found is None else found.replicas.get(partition)
+        report = self.topic_on(node_id, topic)
+        return None if report is None else report.replicas.get(partition)
 
     def leader_replica(self, topic: str, partition: int) -> ReplicaState | None:
         """Return the report of a partition's leader."""
-        found = self.image.partition(topic, partition)
-        return None if found is None else self.replica_on(found.leader, topic, partition)
+        registration = self.image.partition(topic, partition)
+        return None if registration is None else self.replica_on(registration.leader, topic, partition)

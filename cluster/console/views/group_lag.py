@@ -15,11 +15,13 @@ STEADY_RECORDS = 10
 
 
 class PositionLag(NamedTuple):
-    """A group's lag in one partition. produced, consumed: records since the time that trends compare with."""
+    """A group's lag in one partition."""
 
     lag: GroupPartitionLag
     produced: int | None = None
+    """The records written since the time that trends compare with."""
     consumed: int | None = None
+    """The records committed since that time."""
 
 
 class LagProgress(NamedTuple):
@@ -44,11 +46,11 @@ def position_lag(state: SurveyedCluster, position: PositionState) -> PositionLag
     is_unmoved = lag > 0 and position.offset == position.offset_before and record.offset < leader.high_watermark_before
     waits = is_unmoved and (record.is_open or position.is_pending)
     stuck = is_unmoved and not waits
-    found = GroupPartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits)
+    partition_lag = GroupPartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits)
     if min(position.offset_before, leader.high_watermark_before) < 0:
-        return PositionLag(found)
+        return PositionLag(partition_lag)
     produced = leader.high_watermark - leader.high_watermark_before
-    return PositionLag(found, produced, position.offset - position.offset_before)
+    return PositionLag(partition_lag, produced, position.offset - position.offset_before)
 
 
 def lag_progress(lag: int, produced: int, consumed: int, passed_s: float) -> LagProgress:
@@ -71,27 +73,30 @@ def group_summary(
 ) -> GroupSummary:
     """Return the figures of a group in some of its partitions. uncommitted: as in `GroupLagDetail`."""
     coordinator, group = state.groups[name]
-    lags = [each.lag for each in positions]
-    unknown = sum(each.lag is None for each in lags) + sum(uncommitted.values())
-    lag, progress = total_lag([*(each.lag for each in lags), *[None] * bool(unknown)]), LagProgress()
+    lags = [position.lag for position in positions]
+    unknown = sum(partition.lag is None for partition in lags) + sum(uncommitted.values())
+    lag, progress = total_lag([*(partition.lag for partition in lags), *[None] * bool(unknown)]), LagProgress()
     passed_s = state.at_ms / 1000 - state.nodes[coordinator].before_s
-    if lag is not None and passed_s > 0 and any(each.produced is not None for each in positions):
-        produced, consumed = sum(it.produced or 0 for it in positions), sum(it.consumed or 0 for it in positions)
+    if lag is not None and passed_s > 0 and any(position.produced is not None for position in positions):
+        produced, consumed = (
+            sum(position.produced or 0 for position in positions),
+            sum(position.consumed or 0 for position in positions),
+        )
         progress = lag_progress(lag, produced, consumed, passed_s)
-    lag_s = max((each.lag_s for each in lags if each.lag_s is not None), default=None)
+    lag_s = max((partition.lag_s for partition in lags if partition.lag_s is not None), default=None)
     return GroupSummary(
         name,
         group.state,
         coordinator,
         group.members,
-        sorted({*(each.topic for each in lags), *uncommitted}),
+        sorted({*(partition.topic for partition in lags), *uncommitted}),
         lag,
         None if lag is None or (lag and not lag_s) else lag_s,
         *progress,
-        stuck=any(each.stuck for each in lags),
+        stuck=any(partition.stuck for partition in lags),
         retries=group.retries,
         is_outage=group.is_outage,
         dead_letters=dead_letters,
         unknown_lags=unknown,
-        waits_for_transaction=any(each.waits_for_transaction for each in lags),
+        waits_for_transaction=any(partition.waits_for_transaction for partition in lags),
     )

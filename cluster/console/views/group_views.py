@@ -35,7 +35,7 @@ class GroupViews:
         """List the groups with their lag and its trend."""
         state = await self._sources.survey.current_state()
         groups = await self._sources.groups.groups_of(state, self._sources.rights_of(caller))
-        return GroupList([each.summary for each in groups.values()], state.missing_nodes, state.has_all_groups)
+        return GroupList([group.summary for group in groups.values()], state.missing_nodes, state.has_all_groups)
 
     @route("GET", "/groups/{group}/lag")
     async def show_group_lag(self, caller: Caller, request: GroupLagRequest) -> GroupLagDetail:
@@ -52,8 +52,8 @@ class GroupViews:
         rights = self._sources.rights_of(caller)
         rights.require_group(name)
         state = await self._sources.survey.current_state()
-        found = (await self._sources.groups.groups_of(state, rights)).get(name)
-        if found is None:
+        group = (await self._sources.groups.groups_of(state, rights)).get(name)
+        if group is None:
             advice = "check its name" if state.has_all_groups else "its coordinator may be unavailable, so try again"
             raise GroupIdNotFoundError(f"no node reports the group {name!r}: {advice}")
-        return state, found
+        return state, group

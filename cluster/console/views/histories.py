@@ -77,7 +77,7 @@ class ClusterHistories:
         """Return the total lag of groups in their `topics`. If these are too many, the first ones are used."""
         keys: list[SeriesKey] = []
         values = 0
-        for group, name in ((each.group, name) for each in groups for name in each.topics):
+        for group, name in ((summary.group, name) for summary in groups for name in summary.topics):
             topic = state.image.topic(name)
             if len(keys) == KEYS_MAX // 2 or values * POINTS_MIN > VALUES_MAX:
                 break
@@ -90,12 +90,12 @@ class ClusterHistories:
 
     async def _samples(self, keys: list[SeriesKey], grid: SampleGrid) -> tuple[dict[SeriesKey, NodeSamples], list[int]]:
         replies, missing = await self._survey.ask_nodes(GetSamples(keys, grid))
-        return {key: [each.samples[index] for each in replies.values()] for index, key in enumerate(keys)}, missing
+        return {key: [reply.samples[index] for reply in replies.values()] for index, key in enumerate(keys)}, missing
 
     async def _present_totals(self, grid: SampleGrid) -> NodePoint:
         samples, _ = await self._samples([NODE], grid)
         points = (node_point(samples[NODE], NOW_S, since) for since in range(NOW_S))
-        return next((each for each in points if each.connections is not None), NodePoint())
+        return next((point for point in points if point.connections is not None), NodePoint())
 
     async def _node_totals(self, grid: SampleGrid) -> NodeTotals:
         times_s, final = grid.times_s[1:], self._final_points.get(grid.step_s, {})
@@ -105,8 +105,10 @@ class ClusterHistories:
         points += [node_point(samples[NODE], index, index - 1) async for index in in_slices(range(1, rest.points), 5)]
         if not missing:
             # Tabs with different ranges may share a step.
-            kept = {at_s: each for at_s, each in final.items() if 0 <= grid.last_s - at_s < POINTS_MAX * grid.step_s}
-            self._final_points[grid.step_s] = kept | dict(zip(times_s, points, strict=True))
+            recent = {
+                at_s: point for at_s, point in final.items() if 0 <= grid.last_s - at_s < POINTS_MAX * grid.step_s
+            }
+            self._final_points[grid.step_s] = recent | dict(zip(times_s, points, strict=True))
         return NodeTotals(grid_times_ms(grid), points, missing)
 
     async def _topic_history(self, topic: str, grid: SampleGrid) -> TopicHistory:
@@ -117,12 +119,12 @@ class ClusterHistories:
         return TopicHistory(grid_times_ms(grid), records_in, records_out, bytes_in, bytes_out, size, missing)
 
     async def _lag_history(self, keys: list[SeriesKey], grid: SampleGrid) -> GroupHistory:
-        topics = {each.name: SeriesKey("topic", each.name) for each in keys}
+        topics = {key.name: SeriesKey("topic", key.name) for key in keys}
         samples, missing = await self._samples([*keys, *topics.values()], grid)
-        joins = [LagJoin(samples[topics[each.name]], samples[each]) for each in keys]
+        joins = [LagJoin(samples[topics[key.name]], samples[key]) for key in keys]
         totals: list[LagPoint | None] = []
         async for index in in_slices(range(grid.points), 1):
-            points = [point async for each in in_slices(joins, 10) if (point := each.next_point(index))]
+            points = [point async for join in in_slices(joins, 10) if (point := join.next_point(index))]
             totals.append(LagPoint(*map(sum, zip(*points, strict=True))) if points else None)
         pairs = list(pairwise(totals))
         return GroupHistory(
@@ -135,7 +137,7 @@ class ClusterHistories:
 
 
 def _range_s(state: SurveyedCluster, range_s: int) -> int:
-    started_ms = min((each.status.started_ms for each in state.nodes.values()), default=state.at_ms)
+    started_ms = min((node.status.started_ms for node in state.nodes.values()), default=state.at_ms)
     return range_s or (state.at_ms - started_ms) // 1000
 
 

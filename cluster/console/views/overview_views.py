@@ -78,42 +78,44 @@ class OverviewViews:
         return OverviewHistory(totals.times_ms, **columns, groups=groups, missing_nodes=totals.missing_nodes)
 
     async def _groups(self, state: SurveyedCluster, rights: CallerRights) -> list[GroupSummary]:
-        return [each.summary for each in (await self._sources.groups.groups_of(state, rights)).values()]
+        return [group.summary for group in (await self._sources.groups.groups_of(state, rights)).values()]
 
     async def _metadata_facts(self, rights: CallerRights) -> MetadataFacts:
         node, totals = self._sources.node, await self._sources.partitions.count_partitions()
         brokers, sees_cluster = node.metadata.image.brokers, rights.has_cluster_right(OVERVIEW)
         faults = [
-            {topic: count async for topic, count in in_slices(each.items()) if rights.sees_topic(topic)}
-            for each in totals.faults
+            {topic: count async for topic, count in in_slices(by_topic.items()) if rights.sees_topic(topic)}
+            for by_topic in totals.faults
         ]
         fenced = sorted(node_id for node_id, broker in brokers.items() if broker.fenced)
         return MetadataFacts(
-            len(brokers),
-            fenced,
-            not node.lease.holds,
-            PartitionFaults(*faults),
-            sorted(node.lease.full_brokers) if sees_cluster else (),
-            sorted(node_id for node_id, off_ms in node.clock.off_ms.items() if off_ms) if sees_cluster else (),
-            sees_cluster and node.object_storage.restore_point_age().is_overdue,
-            [
+            nodes=len(brokers),
+            fenced=fenced,
+            no_lease=not node.lease.holds,
+            partitions=PartitionFaults(*faults),
+            full_disks=sorted(node.lease.full_brokers) if sees_cluster else (),
+            wrong_clocks=sorted(node_id for node_id, off_ms in node.clock.off_ms.items() if off_ms)
+            if sees_cluster
+            else (),
+            is_backup_overdue=sees_cluster and node.object_storage.restore_point_age().is_overdue,
+            degradations=[
                 fault
                 for fault in node.lease.health.degradations
                 if sees_cluster and fault.reason is not Reason.DISK_FULL
             ],
-            replaceable_nodes(brokers, fenced, node.metadata.image.hosts(), max(totals.sizes, default=0)),
+            replaceable=replaceable_nodes(brokers, fenced, node.metadata.image.hosts(), max(totals.sizes, default=0)),
         )
 
     async def _problems(self, state: SurveyedCluster, rights: CallerRights) -> list[Problem]:
         facts = await self._metadata_facts(rights)
-        found = list(metadata_problems(facts))
+        problems = list(metadata_problems(facts))
         if not facts.no_lease:
-            found += [silent_node_problem(each) for each in state.missing_nodes if each not in facts.fenced]
-        for node_id, each in state.nodes.items():
-            found += node_problems(node_id, each.status, state.at_ms, facts.replaceable)
+            problems += [silent_node_problem(node_id) for node_id in state.missing_nodes if node_id not in facts.fenced]
+        for node_id, report in state.nodes.items():
+            problems += node_problems(node_id, report.status, state.at_ms, facts.replaceable)
         async for group in in_slices(await self._groups(state, rights), 20):
-            found += group_problems(group)
-        return most_serious_first(found)
+            problems += group_problems(group)
+        return most_serious_first(problems)
 
     async def _overview(self, state: SurveyedCluster, rights: CallerRights) -> Overview:
         node, image = self._sources.node, state.image
@@ -121,10 +123,12 @@ class OverviewViews:
         problems, groups = await self._problems(state, rights), await self._groups(state, rights)
         led = (await self._sources.partitions.count_partitions()).led
         topics = [
-            len(it.partitions) async for it in in_slices(image.topics_by_id.values()) if rights.sees_topic(it.name)
+            len(topic.partitions)
+            async for topic in in_slices(image.topics_by_id.values())
+            if rights.sees_topic(topic.name)
         ]
-        has_all_lags = state.has_all_groups and not any(each.unknown_lags for each in groups)
-        lag = sum(each.lag or 0 for each in groups)
+        has_all_lags = state.has_all_groups and not any(group.unknown_lags for group in groups)
+        lag = sum(group.lag or 0 for group in groups)
         restore_point = node.object_storage.restore_point_age()
         return Overview(
             health=health_of(len(image.brokers), problems),
@@ -140,7 +144,7 @@ class OverviewViews:
             **now._asdict(),
             lag=lag if lag or has_all_lags else None,
             busiest_topics=await _busiest_topics(state, rights),
-            slowest_groups=heapq.nlargest(LISTED_MAX, groups, key=lambda each: (each.lag or 0, each.unknown_lags)),
+            slowest_groups=heapq.nlargest(LISTED_MAX, groups, key=lambda group: (group.lag or 0, group.unknown_lags)),
             missing_nodes=state.missing_nodes,
             has_all_groups=state.has_all_groups,
             has_all_lags=has_all_lags,
@@ -150,19 +154,19 @@ class OverviewViews:
 
 
 def _overview_node(state: SurveyedCluster, node_id: int, leads: int) -> OverviewNode:
-    condition, found = node_condition(state, node_id), state.nodes.get(node_id)
-    if found is None:
+    condition, report = node_condition(state, node_id), state.nodes.get(node_id)
+    if report is None:
         return OverviewNode(node_id, condition, leads, None, None)
-    free_bytes, total_bytes = found.status.disk_free_bytes, found.status.disk_total_bytes
+    free_bytes, total_bytes = report.status.disk_free_bytes, report.status.disk_total_bytes
     disk_used = round(1 - free_bytes / total_bytes, 4) if total_bytes else None
-    return OverviewNode(node_id, condition, leads, found.status.cpu, disk_used)
+    return OverviewNode(node_id, condition, leads, report.status.cpu, disk_used)
 
 
 async def _busiest_topics(state: SurveyedCluster, rights: CallerRights) -> list[OverviewTopic]:
     rates: dict[str, tuple[float, float]] = {}
-    async for name, each in in_slices(topic for node in state.nodes.values() for topic in node.topics.items()):
-        if (each.rates.records_in or each.rates.records_out) and rights.sees_topic(name):
+    async for name, report in in_slices(topic for node in state.nodes.values() for topic in node.topics.items()):
+        if (report.rates.records_in or report.rates.records_out) and rights.sees_topic(name):
             records_in, records_out = rates.get(name, (0.0, 0.0))
-            rates[name] = records_in + each.rates.records_in, records_out + each.rates.records_out
+            rates[name] = records_in + report.rates.records_in, records_out + report.rates.records_out
     busiest = heapq.nlargest(LISTED_MAX, rates, key=rates.__getitem__)
     return [OverviewTopic(name, round(rates[name][0], 1), round(rates[name][1], 1)) for name in busiest]

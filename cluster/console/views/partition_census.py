@@ -13,7 +13,7 @@ from ottla.kraft.metadata.partition_change import effective_min_isr
 
 
 class PartitionTotals(NamedTuple):
-    """The counts of one image. led, preferred, replicas, out_of_sync: by node. sizes: by the number of replicas."""
+    """The counts of one image. `led`, `preferred`, `replicas` and `out_of_sync` count partitions by node."""
 
     faults: PartitionFaults
     led: Counter[int]
@@ -21,6 +21,7 @@ class PartitionTotals(NamedTuple):
     replicas: Counter[int]
     out_of_sync: Counter[int]
     sizes: Counter[int]
+    """The number of partitions by replication factor."""
 
 
 class PartitionCensus:
@@ -39,18 +40,20 @@ class PartitionCensus:
         offline, under_min, under, shared = Counter[str](), Counter[str](), Counter[str](), Counter[str]()
         faults, hosts = PartitionFaults(offline, under_min, under, shared), image.hosts()
         totals = PartitionTotals(faults, Counter(), Counter(), Counter(), Counter(), Counter())
-        async for topic, _, each in in_slices(image.partitions(), 50):
-            totals.led[each.leader] += 1
-            totals.sizes[len(each.target_replicas)] += 1
-            totals.preferred[each.preferred_leader] += 1
-            for node_id in each.replicas:
+        async for topic, _, partition in in_slices(image.partitions(), 50):
+            totals.led[partition.leader] += 1
+            totals.sizes[len(partition.target_replicas)] += 1
+            totals.preferred[partition.preferred_leader] += 1
+            for node_id in partition.replicas:
                 totals.replicas[node_id] += 1
-                totals.out_of_sync[node_id] += node_id not in each.isr
-            if each.leader < 0:
+                totals.out_of_sync[node_id] += node_id not in partition.isr
+            if partition.leader < 0:
                 offline[topic.name] += 1
-            elif len(each.isr) < len(each.replicas) - len(each.adding):
-                least = effective_min_isr(self._node.follower.min_insync_replicas(topic.name), len(each.replicas))
-                (under_min if len(each.isr) < least else under)[topic.name] += 1
-            elif hosts.surplus(each.target_replicas):
+            elif len(partition.isr) < len(partition.replicas) - len(partition.adding):
+                min_isr = effective_min_isr(
+                    self._node.follower.min_insync_replicas(topic.name), len(partition.replicas)
+                )
+                (under_min if len(partition.isr) < min_isr else under)[topic.name] += 1
+            elif hosts.surplus(partition.target_replicas):
                 shared[topic.name] += 1
         return totals

@@ -57,20 +57,19 @@ class PartitionFaults(NamedTuple):
 
 
 class MetadataFacts(NamedTuple):
-    """The facts that a node knows without asking others. no_lease: this node has none.
-
-    replaceable: the nodes whose replicas all have a place on other nodes.
-    """
+    """The facts that a node knows without asking others."""
 
     nodes: int
     fenced: Sequence[int] = ()
     no_lease: bool = False
+    """Whether this node lacks a lease."""
     partitions: PartitionFaults = PartitionFaults()
     full_disks: Sequence[int] = ()
     wrong_clocks: Sequence[int] = ()
     is_backup_overdue: bool = False
     degradations: Sequence[Degradation] = ()
     replaceable: Collection[int] = ()
+    """The nodes whose replicas all have a place on other nodes."""
 
 
 def replaceable_nodes(nodes: Collection[int], fenced: Collection[int], hosts: Hosts, most_replicas: int) -> set[int]:
@@ -81,7 +80,7 @@ def replaceable_nodes(nodes: Collection[int], fenced: Collection[int], hosts: Ho
 
 def health_of(nodes: int, problems: Sequence[Problem]) -> ClusterHealth:
     """Return the health of a cluster, which names at most two problems. problems: the most serious first."""
-    serious = [each for each in problems if each.level != "notice"]
+    serious = [problem for problem in problems if problem.level != "notice"]
     if not serious:
         serving = "The node serves" if nodes == 1 else f"All {nodes} nodes serve"
         return ClusterHealth("ok", f"{serving}, and all partitions are in sync.")
@@ -93,7 +92,7 @@ def health_of(nodes: int, problems: Sequence[Problem]) -> ClusterHealth:
 
 def most_serious_first(problems: Sequence[Problem]) -> list[Problem]:
     """Sort problems by their level, and keep the order within a level."""
-    return sorted(problems, key=lambda each: ("critical", "warning", "notice").index(each.level))
+    return sorted(problems, key=lambda problem: ("critical", "warning", "notice").index(problem.level))
 
 
 def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:

@@ -32,7 +32,7 @@ def choose_grid(now_ms: int, range_s: int, step_min_s: int, points_max: int = PO
     """Return the finest grid for the last `range_s` that has at most `points_max` points after its first."""
     range_s = min(max(range_s, SHORTEST_RANGE_S), HOUR_S)
     steps_s = (1, 2, *STEPS_S) if range_s < RECENT_S - COARSE_STEP_S else STEPS_S
-    step_s = next((it for it in steps_s if it >= step_min_s and range_s / it <= points_max), steps_s[-1])
+    step_s = next((step for step in steps_s if step >= step_min_s and range_s / step <= points_max), steps_s[-1])
     return SampleGrid((now_ms - SETTLED_MS) // 1000 // step_s * step_s, step_s, max(range_s // step_s, 1) + 1)
 
 
@@ -58,44 +58,48 @@ def node_point(nodes: NodeSamples, index: int, since: int) -> NodePoint:
     """Return the totals between two times. Quantiles come from the sum of all histograms. disk_used: the largest."""
     time_s = NodeColumn.TIME_S
     pairs = [
-        (it[since], it[index]) for it in nodes if it[since] and it[index] and it[index][time_s] > it[since][time_s]
+        (node[since], node[index])
+        for node in nodes
+        if node[since] and node[index] and node[index][time_s] > node[since][time_s]
     ]
     if not pairs:
         return NodePoint()
     records_in, records_out, bytes_in, bytes_out = (
-        round(sum((now[column] - then[column]) / (now[time_s] - then[time_s]) for then, now in pairs), 1)
+        round(sum((later[column] - earlier[column]) / (later[time_s] - earlier[time_s]) for earlier, later in pairs), 1)
         for column in range(len(TRAFFIC))
     )
     acks = Durations()
-    for then, now in pairs:
-        for bucket, column in enumerate(range(NodeColumn.ACKS, len(now)), FIRST_BUCKET):
-            acks.buckets[bucket] += int(now[column] - then[column])
-    p50_ms, p99_ms = (round(acks.quantile_s(each) * 1000, 2) or None for each in (0.5, 0.99))
-    disk_used = max(now[NodeColumn.DISK_USED] for _, now in pairs)
+    for earlier, later in pairs:
+        for bucket, column in enumerate(range(NodeColumn.ACKS, len(later)), FIRST_BUCKET):
+            acks.buckets[bucket] += int(later[column] - earlier[column])
+    p50_ms, p99_ms = (round(acks.quantile_s(quantile) * 1000, 2) or None for quantile in (0.5, 0.99))
+    disk_used = max(later[NodeColumn.DISK_USED] for _, later in pairs)
     return NodePoint(
-        records_in,
-        records_out,
-        bytes_in,
-        bytes_out,
-        p50_ms,
-        p99_ms,
-        sum(now[NodeColumn.CONNECTIONS] for _, now in pairs),
-        None if disk_used == UNKNOWN else round(disk_used, 4),
+        records_in_per_s=records_in,
+        records_out_per_s=records_out,
+        bytes_in_per_s=bytes_in,
+        bytes_out_per_s=bytes_out,
+        ack_p50_ms=p50_ms,
+        ack_p99_ms=p99_ms,
+        connections=sum(later[NodeColumn.CONNECTIONS] for _, later in pairs),
+        disk_used=None if disk_used == UNKNOWN else round(disk_used, 4),
     )
 
 
 def topic_point(nodes: NodeSamples, index: int, step_s: int) -> list[float | None]:
     """Return a topic's rates in the order of TRAFFIC, and its size."""
-    pairs = [(each[index - 1], each[index]) for each in nodes if each[index - 1] and each[index]]
+    pairs = [(node[index - 1], node[index]) for node in nodes if node[index - 1] and node[index]]
     if not pairs:
         return [None] * (len(TRAFFIC) + 1)
-    amounts = (sum(max(now[column] - then[column], 0) for then, now in pairs) for column in range(len(TRAFFIC)))
-    return [*(round(each / step_s, 1) for each in amounts), sum(now[TOPIC_SIZE] for _, now in pairs)]
+    amounts = (
+        sum(max(later[column] - earlier[column], 0) for earlier, later in pairs) for column in range(len(TRAFFIC))
+    )
+    return [*(round(amount / step_s, 1) for amount in amounts), sum(later[TOPIC_SIZE] for _, later in pairs)]
 
 
 def newest_offsets(nodes: NodeSamples, index: int, first_column: int = 0) -> list[float]:
     """Return the largest offset that any node has sampled for each partition."""
-    samples = [each[index][first_column:] for each in nodes if each[index]]
+    samples = [node[index][first_column:] for node in nodes if node[index]]
     return samples[0] if len(samples) == 1 else list(map(max, zip_longest(*samples, fillvalue=UNKNOWN)))
 
 

@@ -18,14 +18,14 @@ class SharedResults(Generic[T]):
 
     async def get_result(self, key: Hashable, version: Hashable, compute: Callable[[], Awaitable[T]]) -> T:
         """Return the result for a key, which is computed again if it has another version."""
-        found = self._results.get(key)
-        if found is not None and found[0] == version:
-            return found[1]
+        cached = self._results.get(key)
+        if cached is not None and cached[0] == version:
+            return cached[1]
         async with self._computing:
-            found = self._results.pop(key, None)
-            if found is None or found[0] != version:
-                found = (version, await compute())
-            self._results[key] = found
+            cached = self._results.pop(key, None)
+            if cached is None or cached[0] != version:
+                cached = (version, await compute())
+            self._results[key] = cached
             if len(self._results) > RESULTS_MAX:
                 del self._results[next(iter(self._results))]
-            return found[1]
+            return cached[1]

@@ -50,10 +50,12 @@ class StateSurvey:
     async def ask_nodes(self, query: StateQuery) -> tuple[dict[int, StateReply], list[int]]:
         """Ask the nodes that are not missing. Returns their replies, and the ids of all other nodes."""
         state = await self.current_state()
-        asked, nodes = sorted(state.nodes), self._observer.nodes
-        replies = await asyncio.gather(*(nodes.call_or_none(each, query, self._timeout_s(each)) for each in asked))
-        found = {node_id: reply for node_id, reply in zip(asked, replies, strict=True) if reply is not None}
-        return found, sorted(state.image.brokers.keys() - found.keys())
+        node_ids, nodes = sorted(state.nodes), self._observer.nodes
+        replies = await asyncio.gather(
+            *(nodes.call_or_none(node_id, query, self._timeout_s(node_id)) for node_id in node_ids)
+        )
+        answered = {node_id: reply for node_id, reply in zip(node_ids, replies, strict=True) if reply is not None}
+        return answered, sorted(state.image.brokers.keys() - answered.keys())
 
     def _timeout_s(self, node_id: int) -> float:
         """Return a short timeout for a node that still owes its state, because it may be paused."""
@@ -62,7 +64,7 @@ class StateSurvey:
     async def fetch_result(self) -> SurveyedCluster:
         """Ask all nodes now."""
         state = self._state = await self._survey()
-        replicas = sum(len(it.replicas) for node in state.nodes.values() for it in node.topics.values())
+        replicas = sum(len(topic.replicas) for node in state.nodes.values() for topic in node.topics.values())
         self._recent.max_age_s = max(FRESH_S, replicas / REPLICAS_PER_S)
         return state
 
@@ -72,7 +74,11 @@ class StateSurvey:
         query = GetNodeState((clock.wall_ms() // 1000 - TREND_S) // step_s * step_s)
         brokers = self.node.metadata.image.brokers
         others = brokers.keys() - self._asking - {own_id}
-        tasks = {it: task for it in others if (task := self._observer.start_request(self._ask_for_state(it, query)))}
+        tasks = {
+            node_id: task
+            for node_id in others
+            if (task := self._observer.start_request(self._ask_for_state(node_id, query)))
+        }
         await self._ask_for_state(own_id, query)
         usable_s = TIMEOUT_S + self._recent.max_age_s
         is_first = self._state is None or clock.wall_ms() - self._state.at_ms > usable_s * 1000
@@ -84,8 +90,10 @@ class StateSurvey:
         image = self.node.metadata.image
         known = {own_id, *image.brokers}
         oldest_s = clock.now_s() - usable_s
-        self._answers = {key: it for key, it in sorted(self._answers.items()) if key in known and it.at_s > oldest_s}
-        nodes = {node_id: each.state for node_id, each in self._answers.items()}
+        self._answers = {
+            key: answer for key, answer in sorted(self._answers.items()) if key in known and answer.at_s > oldest_s
+        }
+        nodes = {node_id: answer.state for node_id, answer in self._answers.items()}
         return await self._with_groups(SurveyedCluster(clock.wall_ms(), image, nodes))
 
     async def _ask_for_state(self, node_id: int, query: GetNodeState) -> None:
@@ -105,14 +113,16 @@ class StateSurvey:
 
     async def _with_groups(self, state: SurveyedCluster) -> SurveyedCluster:
         # A node that was paused may still report groups that have moved, so the newest answer comes last.
-        answers = sorted(self._answers.items(), key=lambda each: each[1].at_s)
-        groups = {group.group: (node_id, group) for node_id, each in answers for group in each.state.groups}
+        answers = sorted(self._answers.items(), key=lambda item: item[1].at_s)
+        groups = {group.group: (node_id, group) for node_id, answer in answers for group in answer.state.groups}
         behind = {}
-        async for each in in_slices(position for _, group in groups.values() for position in group.positions):
-            partition = state.image.partition(each.topic, each.partition)
+        async for position in in_slices(position for _, group in groups.values() for position in group.positions):
+            partition = state.image.partition(position.topic, position.partition)
             if partition is not None and partition.leader not in self._asking:
-                leader = state.replica_on(partition.leader, each.topic, each.partition)
-                if leader is not None and leader.high_watermark > each.offset:
-                    behind[CommittedPosition(each.topic, each.partition, each.offset)] = leader.high_watermark
+                leader = state.replica_on(partition.leader, position.topic, position.partition)
+                if leader is not None and leader.high_watermark > position.offset:
+                    behind[CommittedPosition(position.topic, position.partition, position.offset)] = (
+                        leader.high_watermark
+                    )
         await self._timestamps.look_up(state.image, behind)
         return state._replace(groups=dict(sorted(groups.items())), next_records=self._timestamps.records)

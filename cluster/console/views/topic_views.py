@@ -65,14 +65,18 @@ class TopicViews:
         """Show a topic's partitions with all replicas, and the groups that read it."""
         state, topic = await self._find_topic(caller, request.topic)
         groups = await self._sources.groups.groups_of(state, self._sources.rights_of(caller))
-        readers = (await _readers(it for it in groups.values() if topic.name in it.summary.topics)).get(topic.name, [])
+        readers = (await _readers(group for group in groups.values() if topic.name in group.summary.topics)).get(
+            topic.name, []
+        )
         return TopicDetail(
-            await topic_summary(state, topic, readers),
-            self._sources.node.follower.min_insync_replicas(topic.name),
-            [_partition(state, topic.name, *each) async for each in in_slices(sorted(topic.partitions.items()), 20)],
-            readers,
-            sorted(state.image.brokers),
-            state.missing_nodes,
+            summary=await topic_summary(state, topic, readers),
+            min_insync_replicas=self._sources.node.follower.min_insync_replicas(topic.name),
+            partitions=[
+                _partition(state, topic.name, *item) async for item in in_slices(sorted(topic.partitions.items()), 20)
+            ],
+            groups=readers,
+            brokers=sorted(state.image.brokers),
+            missing_nodes=state.missing_nodes,
         )
 
     @route("GET", "/topics/{topic}/history")
@@ -105,55 +109,55 @@ class TopicViews:
 
 async def _readers(groups: Iterable[GroupLagDetail]) -> dict[str, list[TopicReader]]:
     """Return the groups of each topic."""
-    found: dict[str, list[TopicReader]] = {}
+    readers: dict[str, list[TopicReader]] = {}
     async for group in in_slices(groups, 10):
         lags: dict[str, list[int | None]] = {topic: [None] * bool(count) for topic, count in group.uncommitted.items()}
         ages_s: dict[str, float] = {}
-        async for each in in_slices(group.partitions):
-            lags.setdefault(each.topic, []).append(each.lag)
-            if each.lag_s is not None:
-                ages_s[each.topic] = max(ages_s.get(each.topic, 0), each.lag_s)
+        async for partition in in_slices(group.partitions):
+            lags.setdefault(partition.topic, []).append(partition.lag)
+            if partition.lag_s is not None:
+                ages_s[partition.topic] = max(ages_s.get(partition.topic, 0), partition.lag_s)
         for topic, parts in lags.items():
             reader = TopicReader(group.summary.group, group.summary.members, total_lag(parts), ages_s.get(topic))
-            found.setdefault(topic, []).append(reader)
-    return found
+            readers.setdefault(topic, []).append(reader)
+    return readers
 
 
 async def topic_summary(state: SurveyedCluster, topic: TopicImage, readers: Sequence[TopicReader]) -> TopicSummary:
     """Return the figures of a topic."""
-    reports = {node_id: found for node_id, node in state.nodes.items() if (found := node.topics.get(topic.name))}
+    reports = {node_id: report for node_id, node in state.nodes.items() if (report := node.topics.get(topic.name))}
     size_bytes = records = under_replicated = offline = reassigning = reported = 0
-    async for number, each in in_slices(topic.partitions.items()):
-        under_replicated += len(each.isr) < len(each.replicas) - len(each.adding)
-        offline += each.leader < 0
-        reassigning += each.reassigning
-        if each.leader in reports and (leader := reports[each.leader].replicas.get(number)):
+    async for number, partition in in_slices(topic.partitions.items()):
+        under_replicated += len(partition.isr) < len(partition.replicas) - len(partition.adding)
+        offline += partition.leader < 0
+        reassigning += partition.reassigning
+        if partition.leader in reports and (leader := reports[partition.leader].replicas.get(number)):
             reported += 1
             size_bytes += leader.size_bytes
             records += max(leader.high_watermark - leader.log_start, 0)
-    rates = [each.rates for each in reports.values()]
+    rates = [report.rates for report in reports.values()]
     # A sum without some partitions would look like the whole.
     is_whole = reported == len(topic.partitions)
-    lag = max((each.lag or 0 for each in readers), default=0)
+    lag = max((reader.lag or 0 for reader in readers), default=0)
     has_all_groups = state.has_all_groups
-    has_all_lags = has_all_groups and all(each.lag is not None for each in readers)
+    has_all_lags = has_all_groups and all(reader.lag is not None for reader in readers)
     return TopicSummary(
-        topic.name,
-        len(topic.partitions),
-        len(topic.partitions[0].target_replicas) if topic.partitions else 0,
-        topic.name.startswith("__") or topic.name.endswith(SUFFIXES),
-        size_bytes if is_whole else None,
-        records if is_whole else None,
-        (round(sum(each.records_in for each in rates), 1) or NO_RATE) if is_whole else None,
-        (round(sum(each.records_out for each in rates), 1) or NO_RATE) if is_whole else None,
-        (round(sum(each.bytes_in for each in rates), 0) or NO_RATE) if is_whole else None,
-        (round(sum(each.bytes_out for each in rates), 0) or NO_RATE) if is_whole else None,
-        under_replicated,
-        offline,
-        reassigning,
-        len(readers) if has_all_groups else None,
-        lag if lag or has_all_lags else None,
-        not state.has_controller,
+        name=topic.name,
+        partitions=len(topic.partitions),
+        replication_factor=len(topic.partitions[0].target_replicas) if topic.partitions else 0,
+        internal=topic.name.startswith("__") or topic.name.endswith(SUFFIXES),
+        size_bytes=size_bytes if is_whole else None,
+        records=records if is_whole else None,
+        records_in_per_s=(round(sum(rate.records_in for rate in rates), 1) or NO_RATE) if is_whole else None,
+        records_out_per_s=(round(sum(rate.records_out for rate in rates), 1) or NO_RATE) if is_whole else None,
+        bytes_in_per_s=(round(sum(rate.bytes_in for rate in rates), 0) or NO_RATE) if is_whole else None,
+        bytes_out_per_s=(round(sum(rate.bytes_out for rate in rates), 0) or NO_RATE) if is_whole else None,
+        under_replicated=under_replicated,
+        offline=offline,
+        reassigning=reassigning,
+        groups=len(readers) if has_all_groups else None,
+        lag=lag if lag or has_all_lags else None,
+        is_outdated=not state.has_controller,
     )
 
 
@@ -167,14 +171,14 @@ def _partition(state: SurveyedCluster, topic: str, number: int, partition: Parti
         size_bytes, log_end = (replica.size_bytes, replica.log_end) if replica else (None, None)
         replicas.append(ReplicaProgress(node_id, node_id in partition.isr, size_bytes, log_end, lag))
     return PartitionDetail(
-        number,
-        partition.leader,
-        partition.leader_epoch,
-        replicas,
-        list(partition.isr),
-        list(partition.adding),
-        list(partition.removing),
-        leader.log_start if leader else None,
-        leader.high_watermark if leader else None,
-        leader.size_bytes if leader else None,
+        partition=number,
+        leader=partition.leader,
+        leader_epoch=partition.leader_epoch,
+        replicas=replicas,
+        isr=list(partition.isr),
+        adding=list(partition.adding),
+        removing=list(partition.removing),
+        log_start_offset=leader.log_start if leader else None,
+        high_watermark=leader.high_watermark if leader else None,
+        size_bytes=leader.size_bytes if leader else None,
     )

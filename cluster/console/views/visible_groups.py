@@ -24,22 +24,26 @@ class VisibleGroups:
 
 
 async def _groups(state: SurveyedCluster, rights: CallerRights) -> dict[str, GroupLagDetail]:
-    found, missing = {}, state.missing_nodes
+    groups, missing = {}, state.missing_nodes
     async for name, (_, group) in in_slices(state.groups.items(), 5):
         if not rights.sees_group(name):
             continue
-        topics = set(filter(rights.sees_topic, {each.topic for each in group.positions}))
-        lags = [position_lag(state, each) async for each in in_slices(group.positions, 40) if each.topic in topics]
-        lags.sort(key=lambda each: (each.lag.topic, each.lag.partition))
-        committed = {(each.topic, each.partition) for each in group.positions}
+        topics = set(filter(rights.sees_topic, {position.topic for position in group.positions}))
+        lags = [
+            position_lag(state, position)
+            async for position in in_slices(group.positions, 40)
+            if position.topic in topics
+        ]
+        lags.sort(key=lambda position: (position.lag.topic, position.lag.partition))
+        committed = {(position.topic, position.partition) for position in group.positions}
         uncommitted = {
             topic: await _count_uncommitted(state, topic, committed)
             async for topic in in_slices(group.subscribed, 10)
             if rights.sees_topic(topic)
         }
         summary = group_summary(state, name, lags, _dead_letters(state, rights, name), uncommitted)
-        found[name] = GroupLagDetail(summary, [each.lag for each in lags], missing, uncommitted)
-    return found
+        groups[name] = GroupLagDetail(summary, [position.lag for position in lags], missing, uncommitted)
+    return groups
 
 
 async def _count_uncommitted(state: SurveyedCluster, name: str, committed: Container[tuple[str, int]]) -> int:

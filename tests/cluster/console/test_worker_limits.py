@@ -53,6 +53,6 @@ def test_a_worker_that_keeps_failing_starts_after_a_pause(program: str, monkeypa
                 await asyncio.sleep(0)
         worker._general._backoff.restart_at_s -= 1000
         assert "times" not in await refusal()
-        await worker.close_worker()
+        await worker.close()
 
     asyncio.run(run())
