@@ -39,23 +39,23 @@ class PartitionOffsets(NamedTuple):
 
 
 class GroupLag(NamedTuple):
-    """A group's position in one partition.
-
-    lag: records. lag_s: the age of the next record to read. -1 means unknown.
-    """
+    """A group's position in one partition."""
 
     topic: str
     partition: int
     offset: int
     lag: int
+    """The records that the group has not read, or -1 if that is unknown."""
     lag_s: float
+    """The age of the next record to read, or -1 if that is unknown."""
 
 
 class CoordinatedGroup(NamedTuple):
-    """One group. coordinator: the node that coordinates it. retries, is_outage: as in `GroupState`."""
+    """A group with its lags. `retries` and `is_outage` are those of `GroupState`."""
 
     group_id: str
     coordinator: int
+    """The node that coordinates it."""
     members: int
     lags: tuple[GroupLag, ...]
     retries: int = 0
@@ -63,13 +63,11 @@ class CoordinatedGroup(NamedTuple):
 
 
 class ClusterFacts(NamedTuple):
-    """The topics, partitions and groups of the cluster, as all nodes report them.
-
-    offsets: by topic and partition, without the partitions of nodes that did not answer.
-    """
+    """The topics, partitions and groups of the cluster, as all nodes report them."""
 
     image: MetadataImage
     offsets: Mapping[tuple[str, int], PartitionOffsets]
+    """By topic and partition. The partitions of nodes that did not answer are missing."""
     groups: Sequence[CoordinatedGroup]
 
 
@@ -93,28 +91,32 @@ class ClusterCollector:
 
         Of the live nodes that are scraped, the one with the lowest id does.
         """
-        me = self._reporter.node_id
+        own_id = self._reporter.node_id
         window_s = self._reporter.scrapes.add(asyncio.get_running_loop().time())
         brokers = self._metadata.image.brokers.values()
-        lower = [each.node_id for each in brokers if each.node_id < me and not each.fenced]
+        lower = [broker.node_id for broker in brokers if broker.node_id < own_id and not broker.fenced]
         replies = await asyncio.gather(*(self._ask(node_id, GetScrapeAge()) for node_id in lower))
-        return is_first(window_s, [each.scrape_age_s for each in replies])
+        return is_first(window_s, [reply.scrape_age_s for reply in replies])
 
     async def fetch_result(self) -> ClusterFacts:
         """Ask all unfenced nodes now."""
         image = self._metadata.image
-        others = [each.node_id for each in image.brokers.values() if not each.fenced]
+        others = [broker.node_id for broker in image.brokers.values() if not broker.fenced]
         reports = [await self._reporter.report()]
-        asked = (self._ask(node_id, GetNodeReport()) for node_id in others if node_id != reports[0].node_id)
-        reports += [each.report for each in await asyncio.gather(*asked) if each.report is not None]
+        requests = (self._ask(node_id, GetNodeReport()) for node_id in others if node_id != reports[0].node_id)
+        reports += [reply.report for reply in await asyncio.gather(*requests) if reply.report is not None]
         offsets = await _offsets(image, reports)
         all_groups = [(report.node_id, group) for report in reports for group in report.groups]
-        positions = (each for _, group in all_groups for each in group.positions)
-        behind = {each: each.offset + lag async for each in in_slices(positions) if (lag := _lag(each, offsets)) > 0}
+        positions = (position for _, group in all_groups for position in group.positions)
+        behind = {
+            position: position.offset + lag
+            async for position in in_slices(positions)
+            if (lag := _lag(position, offsets)) > 0
+        }
         await self._timestamps.look_up(image, behind)
         groups = []
         for node_id, group in all_groups:
-            lags = [self._lag(each, offsets) async for each in in_slices(group.positions)]
+            lags = [self._lag(position, offsets) async for position in in_slices(group.positions)]
             retries = group.retries, group.is_outage
             groups.append(CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *retries))
         return ClusterFacts(image, offsets, groups)
@@ -130,26 +132,26 @@ class ClusterCollector:
             lag_s = max(self._now_wall_ms() - written_ms, 0) / 1000 if written_ms >= 0 else -1.0
         return GroupLag(position.topic, position.partition, position.offset, lag, lag_s)
 
-    async def _ask(self, node_id: int, question: ReporterQuery) -> ReporterReply:
+    async def _ask(self, node_id: int, query: ReporterQuery) -> ReporterReply:
         """Return an empty reply for a node that is down; monitoring then shows a gap."""
-        return await self.reporters.call_or_none(node_id, question, TIMEOUT_S) or ReporterReply()
+        return await self.reporters.call_or_none(node_id, query, TIMEOUT_S) or ReporterReply()
 
 
 async def _offsets(image: MetadataImage, reports: Sequence[NodeReport]) -> dict[tuple[str, int], PartitionOffsets]:
     """Return the offsets reported by each partition's current leader; a former leader may still report its own."""
-    found = {}
+    by_partition = {}
     for report in reports:
-        async for each in in_slices(report.partitions):
-            partition = image.partition(each.topic, each.partition)
+        async for led in in_slices(report.partitions):
+            partition = image.partition(led.topic, led.partition)
             if partition is not None and partition.leader == report.node_id:
-                offsets = PartitionOffsets(each.log_start, each.high_watermark)
-                found[each.topic, each.partition] = offsets
-    return found
+                offsets = PartitionOffsets(led.log_start, led.high_watermark)
+                by_partition[led.topic, led.partition] = offsets
+    return by_partition
 
 
 def _lag(position: CommittedPosition, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> int:
-    found = offsets.get((position.topic, position.partition))
-    return -1 if found is None else max(found.high_watermark - position.offset, 0)
+    bounds = offsets.get((position.topic, position.partition))
+    return -1 if bounds is None else max(bounds.high_watermark - position.offset, 0)
 
 
 def total_lag(lags: Iterable[int | None]) -> int | None:

@@ -20,10 +20,11 @@ _Row = tuple[str, PartitionOffsets | None, PartitionRegistration]
 async def families(facts: ClusterFacts) -> list[Family]:
     """Return all families. Groups come first, so that their lag is included when there are too many series."""
     image = facts.image
-    alive = [each for each in image.brokers.values() if not each.fenced]
-    brokers = [Sample(labels(id=each.node_id, address=_address(each)), 1) for each in alive]
+    alive = [broker for broker in image.brokers.values() if not broker.fenced]
+    brokers = [Sample(labels(id=broker.node_id, address=_address(broker)), 1) for broker in alive]
     topics = [
-        Sample(labels(topic=name), len(each.partitions)) async for name, each in in_slices(image.topics_by_name.items())
+        Sample(labels(topic=name), len(topic.partitions))
+        async for name, topic in in_slices(image.topics_by_name.items())
     ]
     too_many = len(facts.offsets) * PER_PARTITION > SERIES_MAX
     return [
@@ -45,41 +46,49 @@ def _address(broker: BrokerRegistration) -> str:
 
 async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
     places = [
-        (f'topic="{each.topic}",partition="{each.partition}"}}', escaped(group.group_id), each)
-        async for group, each in in_slices((group, each) for group in groups for each in group.lags)
+        (f'topic="{position.topic}",partition="{position.partition}"}}', escaped(group.group_id), position)
+        async for group, position in in_slices((group, position) for group in groups for position in group.lags)
     ]
-    members = [Sample(labels(consumergroup=each.group_id), each.members) for each in groups]
+    members = [Sample(labels(consumergroup=group.group_id), group.members) for group in groups]
     return [
         Family("kafka_consumergroup_members", MetricKind.GAUGE, "Members of a group.", members),
         Family(
             "ottla_consumergroup_retries",
             MetricKind.GAUGE,
             "Records that wait for a retry; they are not part of the lag.",
-            [Sample(labels(consumergroup=each.group_id), each.retries) for each in groups],
+            [Sample(labels(consumergroup=group.group_id), group.retries) for group in groups],
         ),
         Family(
             "ottla_consumergroup_outage",
             MetricKind.GAUGE,
             "1 if the handlers of a group fail for many keys, so that they pause.",
-            [Sample(labels(consumergroup=each.group_id), int(each.is_outage)) for each in groups],
+            [Sample(labels(consumergroup=group.group_id), int(group.is_outage)) for group in groups],
         ),
         Family(
             "kafka_consumergroup_current_offset",
             MetricKind.GAUGE,
             "The committed offset of a group.",
-            (Sample(f'{{consumergroup="{group}",{at}', each.offset) for at, group, each in places),
+            (Sample(f'{{consumergroup="{group}",{at}', position.offset) for at, group, position in places),
         ),
         Family(
             "kafka_consumergroup_lag",
             MetricKind.GAUGE,
             "Records that a group has not read yet.",
-            (Sample(f'{{consumergroup="{group}",{at}', each.lag) for at, group, each in places if each.lag >= 0),
+            (
+                Sample(f'{{consumergroup="{group}",{at}', position.lag)
+                for at, group, position in places
+                if position.lag >= 0
+            ),
         ),
         Family(
             "kafka_consumergroup_group_lag_seconds",
             MetricKind.GAUGE,
             "The age of the next record that a group reads; 0 when it has read all.",
-            (Sample(f'{{group="{group}",{at}', each.lag_s) for at, group, each in places if each.lag_s >= 0),
+            (
+                Sample(f'{{group="{group}",{at}', position.lag_s)
+                for at, group, position in places
+                if position.lag_s >= 0
+            ),
         ),
         *await _sums(groups),
     ]
@@ -89,12 +98,12 @@ async def _sums(groups: Sequence[CoordinatedGroup]) -> list[Family]:
     offsets: dict[tuple[str, str], int] = {}
     by_topic: dict[tuple[str, str], list[int]] = {}
     ages: dict[str, list[float]] = {}
-    places = ((group, each) for group in groups for each in group.lags)
-    async for group, each in in_slices(places):
-        key = (group.group_id, each.topic)
-        offsets[key] = offsets.get(key, 0) + each.offset
-        by_topic.setdefault(key, []).append(each.lag)
-        ages.setdefault(group.group_id, []).append(each.lag_s)
+    places = ((group, position) for group in groups for position in group.lags)
+    async for group, position in in_slices(places):
+        key = (group.group_id, position.topic)
+        offsets[key] = offsets.get(key, 0) + position.offset
+        by_topic.setdefault(key, []).append(position.lag)
+        ages.setdefault(group.group_id, []).append(position.lag_s)
     # A series is absent instead of 0 while a lag is unknown.
     lags = {key: lag async for key, parts in in_slices(by_topic.items()) if (lag := total_lag(parts)) is not None}
     slowest = {group: max(parts) for group, parts in ages.items() if max(parts) > 0 or min(parts) >= 0}
@@ -121,8 +130,8 @@ async def _sums(groups: Sequence[CoordinatedGroup]) -> list[Family]:
 
 async def _by_partition(facts: ClusterFacts) -> list[Family]:
     rows = [
-        (labels(topic=topic.name, partition=number), facts.offsets.get((topic.name, number)), each)
-        async for topic, number, each in in_slices(facts.image.partitions())
+        (labels(topic=topic.name, partition=number), facts.offsets.get((topic.name, number)), partition)
+        async for topic, number, partition in in_slices(facts.image.partitions())
     ]
     return [
         Family(

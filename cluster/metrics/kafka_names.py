@@ -19,7 +19,7 @@ from ottla.common.prometheus import Family, MetricKind, Sample, histogram, label
 from ottla.kraft.raft.ready import Role
 
 QUANTILES = (0.5, 0.95, 0.99, 0.999)
-ERRORS_OF_METADATA = 0
+METADATA_ERRORS = 0
 """Always zero: a node that cannot apply metadata stops."""
 
 
@@ -53,7 +53,7 @@ async def families(facts: NodeSnapshot, spelling: MetricSpelling) -> list[Family
         *tls_families(facts.tls, wall_ms() / 1000),
         *audit_families(facts.audit),
         *backup_families(facts.backup),
-        *_brokers_share(facts, spelling),
+        *_broker(facts, spelling),
         *_transactions(facts),
         *_cluster(facts),
         *_controller(facts),
@@ -118,7 +118,7 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
     )
 
 
-def _brokers_share(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
+def _broker(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
     counts, prefix = facts.counts, "kafka_server_replicamanager"
     yield _gauge(f"{prefix}_leadercount", "Partitions that this node leads.", counts.led)
     yield _gauge(f"{prefix}_partitioncount", "Replicas of this node.", len(facts.replicas))
@@ -168,34 +168,34 @@ def _transactions(facts: NodeSnapshot) -> Iterator[Family]:
 
 def _cluster(facts: NodeSnapshot) -> Iterator[Family]:
     """Yield metrics that are the same on all nodes, for alerts that must not depend on which nodes are scraped."""
-    found = facts.cluster
+    counts = facts.cluster
     for name, meaning, value in (
         ("controller", "The active controller known to this node, -1 if there is none.", facts.controller_id),
-        ("http_nodes", "Nodes of the cluster that can be scraped, dead or alive.", found.http),
-        ("offline_partitions", "Partitions without a leader.", found.offline),
-        ("under_replicated_partitions", "Partitions with a replica that is not in sync.", found.under_replicated),
-        ("under_min_isr_partitions", "Partitions below min.insync.replicas: acks=all is refused.", found.under_min),
+        ("http_nodes", "Nodes of the cluster that can be scraped, dead or alive.", counts.http),
+        ("offline_partitions", "Partitions without a leader.", counts.offline),
+        ("under_replicated_partitions", "Partitions with a replica that is not in sync.", counts.under_replicated),
+        ("under_min_isr_partitions", "Partitions below min.insync.replicas: acks=all is refused.", counts.under_min),
     ):
         yield _gauge(f"ottla_cluster_{name}", meaning, value)
 
 
 def _controller(facts: NodeSnapshot) -> Iterator[Family]:
     prefix = "kafka_controller_kafkacontroller"
-    found = facts.cluster if facts.is_controller else ClusterCounts()
+    counts = facts.cluster if facts.is_controller else ClusterCounts()
     active = int(facts.is_controller)
     for name, meaning, value in (
         ("activecontrollercount", "1 on the active controller, 0 on all other nodes.", active),
-        ("activebrokercount", "Brokers in the cluster, at the active controller.", found.brokers),
-        ("fencedbrokercount", "Fenced brokers, at the active controller.", found.fenced),
-        ("globaltopiccount", "Topics, at the active controller.", found.topics),
-        ("globalpartitioncount", "Partitions, at the active controller.", found.partitions),
-        ("offlinepartitionscount", "Partitions without a leader, at the active controller.", found.offline),
+        ("activebrokercount", "Brokers in the cluster, at the active controller.", counts.brokers),
+        ("fencedbrokercount", "Fenced brokers, at the active controller.", counts.fenced),
+        ("globaltopiccount", "Topics, at the active controller.", counts.topics),
+        ("globalpartitioncount", "Partitions, at the active controller.", counts.partitions),
+        ("offlinepartitionscount", "Partitions without a leader, at the active controller.", counts.offline),
         (
             "preferredreplicaimbalancecount",
             "Partitions not led by their preferred replica, at the active controller.",
-            found.not_preferred,
+            counts.not_preferred,
         ),
-        ("metadataerrorcount", "Metadata that could not be applied.", ERRORS_OF_METADATA),
+        ("metadataerrorcount", "Metadata that could not be applied.", METADATA_ERRORS),
     ):
         yield _gauge(f"{prefix}_{name}", meaning, value)
     yield single_series(
@@ -224,7 +224,7 @@ def _quorum(facts: NodeSnapshot, prefix: str) -> Iterator[Family]:
         channel = f"kafka_server_raftchannelmetrics_{name}_byte_total"
         yield single_series(channel, MetricKind.COUNTER, "Bytes exchanged between quorum members.", count)
     state = {Role.LEADER: "leader", Role.FOLLOWER: "follower"}.get(status.role, "candidate")
-    if facts.node_id not in {each.node_id for each in status.members if each.voter}:
+    if facts.node_id not in {member.node_id for member in status.members if member.voter}:
         state = "observer"
     yield Family(
         f"{prefix}_current_state",
@@ -237,7 +237,7 @@ def _quorum(facts: NodeSnapshot, prefix: str) -> Iterator[Family]:
     yield _gauge(f"{prefix}_last_applied_record_offset", "The metadata offset applied on this node.", offset)
     for name in ("metadata_load_error", "metadata_apply_error"):
         meaning = "Metadata that could not be applied."
-        yield single_series(f"{prefix}_{name}_count", MetricKind.ANY, meaning, ERRORS_OF_METADATA)
+        yield single_series(f"{prefix}_{name}_count", MetricKind.ANY, meaning, METADATA_ERRORS)
 
 
 def _requests(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
@@ -246,21 +246,21 @@ def _requests(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]
         f"{prefix}_requests{spelling.meter}",
         spelling.meter_kind,
         "Answered requests.",
-        [Sample(labels(request=name), each.count) for name, each in facts.requests.items()],
+        [Sample(labels(request=name), durations.count) for name, durations in facts.requests.items()],
     )
     yield Family(
         f"{prefix}_totaltimems_count",
         MetricKind.ANY,
         "Answered requests, next to the quantiles.",
-        [Sample(labels(request=name), each.count) for name, each in facts.requests.items()],
+        [Sample(labels(request=name), durations.count) for name, durations in facts.requests.items()],
     )
     yield Family(
         f"{prefix}_totaltimems",
         MetricKind.ANY,
         "Milliseconds from a request to its answer, including waits, over the last one to two minutes.",
         [
-            Sample(labels(request=name, quantile=quantile), each.quantile_s(quantile) * 1000)
-            for name, each in facts.recent.items()
+            Sample(labels(request=name, quantile=quantile), durations.quantile_s(quantile) * 1000)
+            for name, durations in facts.recent.items()
             for quantile in QUANTILES
         ],
     )
@@ -268,18 +268,20 @@ def _requests(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]
 
 def _topics(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
     counted: list[tuple[str, TopicCounters]] = [("", facts.total)]
-    counted += [(labels(topic=name), each) for name, each in facts.topics.items()]
+    counted += [(labels(topic=name), counters) for name, counters in facts.topics.items()]
     for name, field, meaning in TOPIC_METERS:
         yield Family(
             f"kafka_server_brokertopicmetrics_{name}{spelling.meter}",
             spelling.meter_kind,
             f"{meaning} Without a topic label: the total.",
-            [Sample(where, getattr(each, field)) for where, each in counted],
+            [Sample(where, getattr(counters, field)) for where, counters in counted],
         )
 
 
 async def _replicas(replicas: Sequence[ReplicaFacts]) -> list[Family]:
-    rows = [(labels(topic=each.topic, partition=each.partition), each) async for each in in_slices(replicas)]
+    rows = [
+        (labels(topic=replica.topic, partition=replica.partition), replica) async for replica in in_slices(replicas)
+    ]
     return [
         Family(f"kafka_{name}", kind, meaning, _values(rows, value, led_only=led_only))
         for name, kind, meaning, value, led_only in (
@@ -311,9 +313,9 @@ async def _replicas(replicas: Sequence[ReplicaFacts]) -> list[Family]:
 def _values(
     rows: Sequence[tuple[str, ReplicaFacts]], value: Callable[[ReplicaFacts], int], *, led_only: bool
 ) -> Iterator[Sample]:
-    for where, each in rows:
-        if each.leads or not led_only:
-            yield Sample(where, value(each))
+    for where, replica in rows:
+        if replica.leads or not led_only:
+            yield Sample(where, value(replica))
 
 
 def _last_stable_offset_lag(replica: ReplicaFacts) -> int:

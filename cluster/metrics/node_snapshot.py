@@ -13,7 +13,7 @@ from ottla.kraft.raft.status import RaftStatus
 
 
 class ReplicaFacts(NamedTuple):
-    """One replica of this node. in_sync, replicas, min_in_sync: 0 unless the node leads the partition."""
+    """One replica of this node. `replicas`, `in_sync` and `min_in_sync` are 0 unless the node leads the partition."""
 
     topic: str
     partition: int
@@ -29,11 +29,12 @@ class ReplicaFacts(NamedTuple):
 
 
 class TransactionCounts(NamedTuple):
-    """The transactions of a node's coordinators. late_partitions: those that it leads with a hanging transaction."""
+    """The transactions of a node's coordinators."""
 
     open: int = 0
     oldest_s: float = 0.0
     late_partitions: int = 0
+    """Partitions that the node leads and that have a hanging transaction."""
     commits: int = 0
     aborts: int = 0
     timeouts: int = 0
@@ -41,10 +42,11 @@ class TransactionCounts(NamedTuple):
 
 
 class BackupFacts(NamedTuple):
-    """See `RestorePointAge` and `BackupStatus`. interval_ms: 0 without an object store."""
+    """The figures of `RestorePointAge` and `BackupStatus` that become metrics."""
 
     age_ms: int = 0
     interval_ms: int = 0
+    """0 without an object store."""
     remote_bytes: int = 0
     source_bytes: int = 0
     failed_requests: int = 0
@@ -53,31 +55,29 @@ class BackupFacts(NamedTuple):
 
 
 class ReplicaCounts(NamedTuple):
-    """Counts of the partitions that a node leads.
-
-    led: all of them. behind: with a replica that is not in sync. under_min, at_min: with fewer in-sync replicas than
-    min.insync.replicas, or exactly as many. offline: replicas with a failed log, led or not.
-    """
+    """Counts of the partitions that a node leads."""
 
     led: int = 0
     behind: int = 0
+    """Those with a replica that is not in sync."""
     under_min: int = 0
+    """Those with fewer in-sync replicas than min.insync.replicas."""
     at_min: int = 0
+    """Those with exactly as many."""
     offline: int = 0
+    """Replicas with a failed log, whether the node leads them or not."""
 
 
 class QuorumFacts(NamedTuple):
-    """The metadata quorum as this node sees it.
-
-    commits: durations of its own recent proposals. records_s: entries per second added to its log since the last
-    survey.
-    """
+    """The metadata quorum as this node sees it."""
 
     status: RaftStatus
     sent_bytes: int
     received_bytes: int
     commits: Durations
+    """The durations of the node's own recent proposals."""
     records_s: float
+    """Entries per second that were added to its log since the last survey."""
 
 
 class RepairFacts(NamedTuple):
@@ -91,13 +91,7 @@ class RepairFacts(NamedTuple):
 
 
 class NodeSnapshot(NamedTuple):
-    """All facts about a node.
-
-    is_controller: whether this node is the active controller. controller_id: the active controller it knows, -1 for
-    none. recent: durations of the last minute or two. idle: the idle share of the event loop. stray_logs: their
-    number and their bytes. tls: the listeners with certificates, with their names. expired_records, hot_keys: see
-    `ConsumerCounters`.
-    """
+    """All facts about a node."""
 
     node_id: int
     image: MetadataImage
@@ -105,7 +99,9 @@ class NodeSnapshot(NamedTuple):
     replicas: Sequence[ReplicaFacts]
     counts: ReplicaCounts
     is_controller: bool
+    """Whether this node is the active controller."""
     controller_id: int
+    """The active controller that it knows, or -1."""
     cluster: ClusterCounts
     quorum: QuorumFacts
     topics: Mapping[str, TopicCounters]
@@ -113,20 +109,25 @@ class NodeSnapshot(NamedTuple):
     isr_changes: IsrChanges
     requests: Mapping[str, Durations]
     recent: Mapping[str, Durations]
+    """The durations of requests in the last minute or two."""
     loop_delays: Durations
     idle: float
+    """The idle share of the event loop."""
     connections: Mapping[str, int]
     process: ProcessFacts
     disk_free_bytes: int
     disk_total_bytes: int
     clock_off_s: float
     stray_logs: tuple[int, int] = (0, 0)
+    """Their number and their bytes."""
     tls: Sequence[tuple[str, TlsCounters]] = ()
+    """The listeners that have certificates, with their names."""
     audit: AuditCounters | None = None
     expired_records: int = 0
+    """This and `hot_keys` come from `ConsumerCounters`."""
     hot_keys: int = 0
     transactions: TransactionCounts = TransactionCounts()
     backup: BackupFacts = BackupFacts()
     degradations: Sequence[Degradation] = ()
-    """Of all brokers."""
+    """The degradations of all brokers, not only of this one."""
     repair: RepairFacts = RepairFacts()

@@ -7,16 +7,15 @@ import psutil
 
 
 class ProcessFacts(NamedTuple):
-    """Process statistics from the operating system.
-
-    cpu_s: processor time since the start. started_s: the start time in seconds since the Unix epoch, 0 if unknown.
-    """
+    """The resources that this process uses."""
 
     cpu_s: float
+    """The processor time since the start."""
     memory_bytes: int
     open_files: int
     max_files: int
     started_s: float
+    """The start time in seconds since the Unix epoch, or 0 if it is unknown."""
 
 
 def process_facts() -> ProcessFacts:

@@ -29,7 +29,9 @@ class NextRecordTimestamps:
             may_change = record.is_open or (record.timestamp_ms < 0 and record.offset < high_watermark)
             if may_change and partition is not None:
                 by_leader.setdefault(partition.leader, []).append(position)
-        await asyncio.gather(*(self._look_up_at(leader, asked[:AGES_MAX]) for leader, asked in by_leader.items()))
+        await asyncio.gather(
+            *(self._look_up_at(leader, positions[:AGES_MAX]) for leader, positions in by_leader.items())
+        )
 
     async def _look_up_at(self, leader: int, positions: Sequence[CommittedPosition]) -> None:
         # Each search continues where the last one has ended.

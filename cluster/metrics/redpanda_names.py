@@ -19,7 +19,7 @@ VERSION = version("ottla")
 
 async def families(node: NodeSnapshot, cluster: ClusterFacts) -> list[Family]:
     """Return all metrics that have a counterpart in Ottla."""
-    groups = [each for each in cluster.groups if each.coordinator == node.node_id]
+    groups = [group for group in cluster.groups if group.coordinator == node.node_id]
     return [
         *_cluster(node),
         *_process(node),
@@ -30,14 +30,14 @@ async def families(node: NodeSnapshot, cluster: ClusterFacts) -> list[Family]:
 
 
 def _cluster(node: NodeSnapshot) -> Iterator[Family]:
-    found = node.cluster
+    counts = node.cluster
     if not node.is_controller:
         return
     for name, meaning, value in (
-        ("brokers", "Brokers of the cluster.", found.brokers + found.fenced),
-        ("topics", "Topics.", found.topics),
-        ("partitions", "Partitions.", found.partitions),
-        ("unavailable_partitions", "Partitions without a leader.", found.offline),
+        ("brokers", "Brokers of the cluster.", counts.brokers + counts.fenced),
+        ("topics", "Topics.", counts.topics),
+        ("partitions", "Partitions.", counts.partitions),
+        ("unavailable_partitions", "Partitions without a leader.", counts.offline),
     ):
         yield single_series(f"redpanda_cluster_{name}", MetricKind.GAUGE, meaning, value)
 
@@ -57,46 +57,52 @@ def _process(node: NodeSnapshot) -> Iterator[Family]:
 
 
 def _traffic(node: NodeSnapshot) -> Iterator[Family]:
-    topics = [(f'redpanda_namespace="kafka",redpanda_topic="{name}"', each) for name, each in node.topics.items()]
+    topics = [
+        (f'redpanda_namespace="kafka",redpanda_topic="{name}"', counters) for name, counters in node.topics.items()
+    ]
     yield Family(
         "redpanda_kafka_request_bytes_total",
         MetricKind.COUNTER,
         "Bytes of record batches written and read by clients.",
         [
             Sample(f'{{{where},redpanda_request="{request}"}}', count)
-            for where, each in topics
-            for request, count in (("produce", each.bytes_in), ("consume", each.bytes_out))
+            for where, counters in topics
+            for request, count in (("produce", counters.bytes_in), ("consume", counters.bytes_out))
         ],
     )
     yield Family(
         "redpanda_kafka_records_produced_total",
         MetricKind.COUNTER,
         "Records written by clients.",
-        [Sample(f"{{{where}}}", each.records_in) for where, each in topics],
+        [Sample(f"{{{where}}}", counters.records_in) for where, counters in topics],
     )
     yield Family(
         "redpanda_kafka_records_fetched_total",
         MetricKind.COUNTER,
         "Records read by clients.",
-        [Sample(f"{{{where}}}", each.records_out) for where, each in topics],
+        [Sample(f"{{{where}}}", counters.records_out) for where, counters in topics],
     )
     yield histogram(
         "redpanda_kafka_request_latency_seconds",
         "Time from a request to its answer.",
-        [(f'redpanda_request="{REQUESTS[name]}"', each) for name, each in node.requests.items() if name in REQUESTS],
+        [
+            (f'redpanda_request="{REQUESTS[name]}"', durations)
+            for name, durations in node.requests.items()
+            if name in REQUESTS
+        ],
     )
 
 
 async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
-    places = ((escaped(group.group_id), each) for group in groups for each in group.lags)
+    places = ((escaped(group.group_id), position) for group in groups for position in group.lags)
     offsets = [
         Sample(
-            f'{{redpanda_group="{group}",redpanda_topic="{each.topic}",redpanda_partition="{each.partition}"}}',
-            each.offset,
+            f'{{redpanda_group="{group}",redpanda_topic="{position.topic}",redpanda_partition="{position.partition}"}}',
+            position.offset,
         )
-        async for group, each in in_slices(places)
+        async for group, position in in_slices(places)
     ]
-    sizes = [(labels(redpanda_group=each.group_id), each) for each in groups]
+    sizes = [(labels(redpanda_group=group.group_id), group) for group in groups]
     lags = [(where, [lag.lag for lag in group.lags]) for where, group in sizes]
     known = [(where, total, max(parts)) for where, parts in lags if (total := total_lag(parts)) is not None]
     prefix = "redpanda_kafka_consumer_group"
@@ -106,13 +112,13 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
             f"{prefix}_consumers",
             MetricKind.GAUGE,
             "Members of a group.",
-            [Sample(where, each.members) for where, each in sizes],
+            [Sample(where, group.members) for where, group in sizes],
         ),
         Family(
             f"{prefix}_topics",
             MetricKind.GAUGE,
             "Topics for which a group has committed offsets.",
-            [Sample(where, len({lag.topic for lag in each.lags})) for where, each in sizes],
+            [Sample(where, len({lag.topic for lag in group.lags})) for where, group in sizes],
         ),
         Family(
             f"{prefix}_lag_sum",
@@ -131,21 +137,24 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
 
 async def _partitions(node: NodeSnapshot, cluster: ClusterFacts) -> list[Family]:
     rows: list[tuple[str, ReplicaFacts]] = [
-        (labels(redpanda_namespace="kafka", redpanda_topic=each.topic, redpanda_partition=each.partition), each)
-        async for each in in_slices(node.replicas)
-        if each.leads
+        (
+            labels(redpanda_namespace="kafka", redpanda_topic=replica.topic, redpanda_partition=replica.partition),
+            replica,
+        )
+        async for replica in in_slices(node.replicas)
+        if replica.leads
     ]
     epochs = (
-        Sample(where, found.leader_epoch)
-        for where, each in rows
-        if (found := cluster.image.partition(each.topic, each.partition)) is not None
+        Sample(where, partition.leader_epoch)
+        for where, replica in rows
+        if (partition := cluster.image.partition(replica.topic, replica.partition)) is not None
     )
     ends = (
         Sample(where, offsets.high_watermark)
-        for where, each in rows
-        if (offsets := cluster.offsets.get((each.topic, each.partition))) is not None
+        for where, replica in rows
+        if (offsets := cluster.offsets.get((replica.topic, replica.partition))) is not None
     )
-    behind = (Sample(where, each.replicas - each.in_sync) for where, each in rows)
+    behind = (Sample(where, replica.replicas - replica.in_sync) for where, replica in rows)
     return [
         Family("redpanda_kafka_max_offset", MetricKind.GAUGE, "The next offset of a partition.", ends),
         Family("redpanda_kafka_under_replicated_replicas", MetricKind.GAUGE, "Replicas that are not in sync.", behind),

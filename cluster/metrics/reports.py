@@ -29,15 +29,13 @@ EarlierOffsets = Callable[[str, str], Sequence[float]]
 
 
 class LedPartition(Struct, frozen=True, array_like=True):
-    """The leader's report of a partition.
-
-    high_watermark: the offset after the last readable record.
-    """
+    """The leader's report of a partition."""
 
     topic: str
     partition: int
     log_start: int
     high_watermark: int
+    """The offset after the last readable record."""
 
 
 class CommittedPosition(Struct, frozen=True, array_like=True):
@@ -49,30 +47,31 @@ class CommittedPosition(Struct, frozen=True, array_like=True):
 
 
 class PositionState(Struct, frozen=True, array_like=True, gc=False):
-    """A committed offset. offset_before: at the time that the console's trends compare with, -1 if unknown.
-    is_pending: an open transaction has the next offset.
-    """
+    """A committed offset, with what the console needs to judge its progress."""
 
     topic: str
     partition: int
     offset: int
     committed_ms: int = 0
     offset_before: int = -1
+    """The offset at the time that trends compare with, or -1 if it is unknown."""
     is_pending: bool = False
+    """Whether an open transaction has the next offset."""
 
 
 class GroupState(Struct, frozen=True, array_like=True):
-    """A group as its coordinator sees it. retries: records that wait for a retry. is_outage: the group's handlers fail
-    for many keys. subscribed: the existing topics that its members read.
-    """
+    """A group as its coordinator sees it."""
 
     group: str
     state: str
     members: int
     positions: list[PositionState]
     retries: int = 0
+    """How many records wait for a retry."""
     is_outage: bool = False
+    """Whether the group's handlers fail for many keys."""
     subscribed: list[str] = []
+    """The existing topics that its members read."""
 
 
 class GroupReport(Struct, frozen=True, array_like=True):
@@ -86,12 +85,13 @@ class GroupReport(Struct, frozen=True, array_like=True):
 
 
 class NodeReport(Struct, frozen=True, array_like=True):
-    """One node's part of the cluster. dropped: the number of groups left out."""
+    """One node's part of the cluster's metrics."""
 
     node_id: int
     partitions: tuple[LedPartition, ...] = ()
     groups: tuple[GroupReport, ...] = ()
     dropped: int = 0
+    """How many groups did not fit into the report."""
 
 
 class GetNodeReport(Struct, frozen=True, tag="report"):
@@ -134,9 +134,9 @@ class Reporter:
         self._coordinators = coordinators
         self._metadata = metadata
 
-    async def handle_rpc(self, question: ReporterQuery) -> ReporterReply:
+    async def handle_rpc(self, query: ReporterQuery) -> ReporterReply:
         """Answer another node."""
-        match question:
+        match query:
             case GetNodeReport():
                 return ReporterReply(report=await self.report())
             case GetScrapeAge():
@@ -147,7 +147,7 @@ class Reporter:
 
     async def report(self) -> NodeReport:
         """Return the partitions that this node leads and the groups that it coordinates."""
-        partitions = [_led(each) async for each in in_slices(list(self._replicas.led()))]
+        partitions = [_led(partition) async for partition in in_slices(list(self._replicas.led()))]
         groups, left_out = await self.collect_groups(lambda _topic, _group: ())
         reports = []
         async for group in in_slices(groups, 10):
@@ -185,10 +185,21 @@ class Reporter:
         kind = coordinator.groups.kind_of(group)
         members = kind.member_count(group)
         subscribed = sorted(kind.subscribed_topics(group) & self._metadata.image.topics_by_name.keys())
-        return GroupState(group, state, members, positions, retries.waiting, retries.is_outage, subscribed)
+        return GroupState(
+            group=group,
+            state=state,
+            members=members,
+            positions=positions,
+            retries=retries.waiting,
+            is_outage=retries.is_outage,
+            subscribed=subscribed,
+        )
 
     async def _next_records(self, positions: Sequence[CommittedPosition]) -> list[NextRecord]:
-        led = {(each.topic, each.identity.partition): each async for each in in_slices(list(self._replicas.led()))}
+        led = {
+            (partition.topic, partition.identity.partition): partition
+            async for partition in in_slices(list(self._replicas.led()))
+        }
         # The positions share the reads, so that the answer is in time. The next request continues a longer search.
         reads = 3 + 100 // max(len(positions), 1)
         return [await _next_record(led.get((at.topic, at.partition)), at.offset, reads) for at in positions[:AGES_MAX]]
