@@ -41,15 +41,15 @@ class PeerConnections:
         self._channels = {peer: channel for peer, channel in self._channels.items() if peer in access.peers}
         self._plain.intersection_update(access.peers)
         self._access = access
-        self.bootstrap[:] = [each.address for each in access.peers]
+        self.bootstrap[:] = [peer.address for peer in access.peers]
         if access.certificate is not None and access.certificate.migrates:
-            await asyncio.gather(*(self._detect_tls(each) for each in access.peers if not self._is_connected(each)))
+            await asyncio.gather(*(self._detect_tls(peer) for peer in access.peers if not self._is_connected(peer)))
 
     def find_peer(self, address: str) -> PeerListener:
         """Return the node with this address. Raises NoBrokerError."""
-        for each in self._access.peers:
-            if each.address == address:
-                return each
+        for peer in self._access.peers:
+            if peer.address == address:
+                return peer
         raise NoBrokerError(f"the console does not know a node at {address} yet: try again")
 
     def greeting_for(self, peer: PeerListener) -> tuple[tuple[str, str], ...]:

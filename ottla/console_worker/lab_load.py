@@ -112,7 +112,7 @@ class LabLoads:
 
     async def _create_topic(self) -> None:
         async with Admin(self._bootstrap) as admin:
-            if any(each.name == LOAD_TOPIC for each in await admin.topics()):
+            if any(topic.name == LOAD_TOPIC for topic in await admin.topics()):
                 return
             nodes = len(self._bootstrap)
             brokers = (await admin.describe_cluster()).brokers

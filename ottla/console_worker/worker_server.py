@@ -56,8 +56,8 @@ class WorkerServer:
                     if not message:
                         # Nobody is left to receive the results, and the cleanup of an operation could wait for long.
                         os._exit(0)
-                    for each in descriptors:
-                        tasks.create_task(self._serve_connection(socket.socket(fileno=each)))
+                    for descriptor in descriptors:
+                        tasks.create_task(self._serve_connection(socket.socket(fileno=descriptor)))
 
     async def _serve_connection(self, connection: socket.socket) -> None:
         reader, writer = await asyncio.open_unix_connection(sock=connection)

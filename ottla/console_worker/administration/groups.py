@@ -74,16 +74,16 @@ class GroupSamples:
     def __init__(self) -> None:
         self._samples: OrderedDict[tuple[str, str], deque[GroupFacts]] = OrderedDict()
 
-    def exchange_sample(self, principal: str, now: GroupFacts) -> GroupFacts | None:
+    def exchange_sample(self, principal: str, group: GroupFacts) -> GroupFacts | None:
         """Keep a state, and return one that is old enough for a comparison, if any. Users see different partitions."""
-        samples = self._samples.pop((principal, now.group_id), None) or deque(maxlen=SAMPLES_KEPT)
-        self._samples[principal, now.group_id] = samples
+        samples = self._samples.pop((principal, group.group_id), None) or deque(maxlen=SAMPLES_KEPT)
+        self._samples[principal, group.group_id] = samples
         if len(self._samples) > GROUPS_MAX:
             self._samples.popitem(last=False)
-        while samples and not 0 <= now.now_ms - samples[0].now_ms <= SAMPLE_AGE_MAX_MS:
+        while samples and not 0 <= group.now_ms - samples[0].now_ms <= SAMPLE_AGE_MAX_MS:
             samples.popleft()
-        if not samples or now.now_ms - samples[-1].now_ms >= SAMPLE_EVERY_MS:
-            samples.append(now)
+        if not samples or group.now_ms - samples[-1].now_ms >= SAMPLE_EVERY_MS:
+            samples.append(group)
         return samples[0] if len(samples) > 1 else None
 
 
@@ -98,21 +98,21 @@ class GroupOperations:
     async def diagnose_group(self, caller: Caller, request: NamedGroup) -> GroupDiagnosis:
         """Return the members and positions of a group, and explain why it does or does not move."""
         async with Admin(self._bootstrap) as admin:
-            now = await survey(admin, request.group, time.time_ns() // 1_000_000)
-        earlier = self._samples.exchange_sample(caller.principal, now)
-        is_measuring = earlier is None and now.state == "Stable" and now.lag > 0
-        sentences = findings(now, None) if is_measuring else diagnose(now, earlier)
-        progress = list(progress_findings(now, earlier))
+            group = await survey(admin, request.group, time.time_ns() // 1_000_000)
+        earlier = self._samples.exchange_sample(caller.principal, group)
+        is_measuring = earlier is None and group.state == "Stable" and group.lag > 0
+        sentences = findings(group, None) if is_measuring else diagnose(group, earlier)
+        progress = list(progress_findings(group, earlier))
         return GroupDiagnosis(
-            now.state,
-            now.kind,
-            now.assignor,
-            now.coordinator,
-            [each for each in sentences if each not in progress],
-            progress,
-            is_measuring,
-            [_member(each) for each in now.members],
-            _positions(now),
+            state=group.state,
+            protocol=group.kind,
+            assignor=group.assignor,
+            coordinator=group.coordinator,
+            reasons=[sentence for sentence in sentences if sentence not in progress],
+            progress=progress,
+            is_measuring=is_measuring,
+            members=[_member(member) for member in group.members],
+            positions=_positions(group),
         )
 
     @route("DELETE", "/groups/{group}")
@@ -133,18 +133,18 @@ def _member(member: MemberFacts) -> GroupMemberView:
 def _positions(group: GroupFacts) -> list[GroupPosition]:
     return [
         GroupPosition(
-            each.where.topic,
-            each.where.partition,
-            _known(each.committed),
-            _known(each.start),
-            _known(each.end),
-            each.member.member_id if each.member else None,
-            each.retries.waiting,
-            each.exists,
-            each.lag,
-            _known(each.next_record),
+            topic=partition.where.topic,
+            partition=partition.where.partition,
+            committed_offset=_known(partition.committed),
+            log_start_offset=_known(partition.start),
+            high_watermark=_known(partition.end),
+            member_id=partition.member.member_id if partition.member else None,
+            retries=partition.retries.waiting,
+            exists=partition.exists,
+            lag=partition.lag,
+            next_record_offset=_known(partition.next_record),
         )
-        for each in group.partitions
+        for partition in group.partitions
     ]
 
 

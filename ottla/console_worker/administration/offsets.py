@@ -82,29 +82,31 @@ class OffsetOperations:
         return PlannedOffsets(
             request.group,
             [
-                PlannedOffset(*each.where, each.after, each.before if each.before >= 0 else None, each.note)
-                for each in moves
+                PlannedOffset(*move.where, move.after, move.before if move.before >= 0 else None, move.note)
+                for move in moves
             ],
         )
 
     @route("POST", "/groups/{group}/offsets")
     async def reset_offsets(self, _caller: Caller, request: PlannedOffsets) -> ChangeResult:
         """Commit the offsets of a plan for a group without members. Each is limited to the range of its log."""
-        offsets = {TopicPartition(each.topic, each.partition): each.offset for each in request.offsets}
+        offsets = {TopicPartition(planned.topic, planned.partition): planned.offset for planned in request.offsets}
         async with Admin(self._bootstrap) as admin:
             await require_inactive(admin, request.group)
             moves = await plan_reset(admin, request.group, ResetTarget(Scenario.FILE, {}, offsets=offsets))
             if moves:
-                await admin.alter_group_offsets(request.group, {each.where: each.after for each in moves})
+                await admin.alter_group_offsets(request.group, {move.where: move.after for move in moves})
         return ChangeResult(len(moves))
 
     @route("DELETE", "/groups/{group}/offsets/{topic}")
     async def delete_offsets(self, _caller: Caller, request: GroupTopic) -> ChangeResult:
         """Delete the offsets of a group in a topic that no member reads. The result counts partitions."""
         async with Admin(self._bootstrap) as admin:
-            partitions = [each for each in await admin.group_offsets(request.group) if each.topic == request.topic]
+            partitions = [
+                partition for partition in await admin.group_offsets(request.group) if partition.topic == request.topic
+            ]
             if not partitions:
                 raise InvalidRequestError(f"group {request.group} has no committed offsets in {request.topic}")
             outcomes = await admin.delete_group_offsets(request.group, partitions)
-        refused = [str(each) for each in outcomes.values() if each is not None]
+        refused = [str(error) for error in outcomes.values() if error is not None]
         return ChangeResult(len(outcomes) - len(refused), refused)

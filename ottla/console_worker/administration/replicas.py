@@ -58,7 +58,7 @@ class ReplicaOperations:
     @route("POST", "/topics/{topic}/reassignments")
     async def start_reassignment(self, _caller: Caller, request: PartitionMoves) -> ChangeResult:
         """Start to move partitions. New replicas join the ISR before the old ones are removed."""
-        moves = {(request.topic, each.partition): each.replicas for each in request.moves}
+        moves = {(request.topic, move.partition): move.replicas for move in request.moves}
         async with Admin(self._bootstrap) as admin:
             return _result(await admin.reassign_many(moves))
 
@@ -67,18 +67,24 @@ class ReplicaOperations:
         """Cancel all ongoing moves of a topic. Completed moves stay."""
         async with Admin(self._bootstrap) as admin:
             (topic,) = await admin.topics([request.topic])
-            moving = [each.partition for each in topic.partitions if each.adding_replicas or each.removing_replicas]
-            return _result(await admin.reassign_many({(topic.name, each): [] for each in moving}))
+            moving = [
+                partition.partition
+                for partition in topic.partitions
+                if partition.adding_replicas or partition.removing_replicas
+            ]
+            return _result(await admin.reassign_many({(topic.name, partition): [] for partition in moving}))
 
     @route("POST", "/topics/{topic}/elect-leaders")
     async def elect_preferred_leaders(self, _caller: Caller, request: NamedTopic) -> ChangeResult:
         """Make the first replica of each partition its leader, if it is in sync."""
         async with Admin(self._bootstrap) as admin:
             (topic,) = await admin.topics([request.topic])
-            elections = await admin.elect_leaders([(topic.name, each.partition) for each in topic.partitions])
-        return _result([each for each in elections if int(each.error.code) != ErrorCode.ELECTION_NOT_NEEDED])
+            elections = await admin.elect_leaders([(topic.name, partition.partition) for partition in topic.partitions])
+        return _result(
+            [election for election in elections if int(election.error.code) != ErrorCode.ELECTION_NOT_NEEDED]
+        )
 
 
-def _result(answers: list[admin_pb2.AlteredReassignment] | list[admin_pb2.ElectedLeader]) -> ChangeResult:
-    refused = [each.error.message for each in answers if each.error.message]
-    return ChangeResult(len(answers) - len(refused), refused)
+def _result(responses: list[admin_pb2.AlteredReassignment] | list[admin_pb2.ElectedLeader]) -> ChangeResult:
+    refused = [response.error.message for response in responses if response.error.message]
+    return ChangeResult(len(responses) - len(refused), refused)

@@ -119,7 +119,7 @@ class TopicOperations:
         """Return all settings of a topic with their values, sources and descriptions."""
         async with Admin(self._bootstrap) as admin:
             entries = await admin.topic_configs(request.topic)
-        return TopicSettingList([_setting(each) for each in sorted(entries, key=lambda each: each.name)])
+        return TopicSettingList([_setting(entry) for entry in sorted(entries, key=lambda entry: entry.name)])
 
     @route("POST", "/topics/{topic}/settings")
     async def change_topic_settings(self, _caller: Caller, request: TopicSettingChanges) -> ChangeResult:
@@ -131,5 +131,7 @@ class TopicOperations:
 
 def _setting(entry: admin_pb2.ConfigEntry) -> TopicSetting:
     source = admin_pb2.ConfigSource.Name(entry.source).removeprefix("CONFIG_SOURCE_").lower()
-    inherited = next((each.value for each in entry.synonyms if each.source != admin_pb2.CONFIG_SOURCE_TOPIC), None)
+    inherited = next(
+        (synonym.value for synonym in entry.synonyms if synonym.source != admin_pb2.CONFIG_SOURCE_TOPIC), None
+    )
     return TopicSetting(entry.name, entry.value, source, entry.documentation, entry.read_only, inherited)

@@ -51,7 +51,7 @@ class DeadLetterOperations:
             groups = await topics.list_handler_groups(access.admin)
             logs = {group: log for group in groups if (log := topics.dead_letter_topic(group))}
             summaries, coverage = await self._summaries.read_new_records(access, list(logs.values()))
-        waiting = {where.topic: _with_status(each.index.entries()) for where, each in summaries.items()}
+        waiting = {where.topic: _with_status(summary.index.entries()) for where, summary in summaries.items()}
         return DeadLetterOverview(
             [_summarize(group, waiting[log.name]) for group, log in logs.items() if waiting.get(log.name)], coverage
         )
@@ -63,16 +63,16 @@ class DeadLetterOperations:
             index, coverage = await self._read_index(access, caller, request.group)
         viewer = DeadLetterViewer(self._viewer, request.group)
         matching = viewer.select_entries(_with_status(index.entries(), request.status), request)
-        rest = [each for each in matching if each.number >= request.start]
+        rest = [entry for entry in matching if entry.number >= request.start]
         return DeadLetterList(
-            [await viewer.view_row(each, MESSAGE_CHARACTERS_MAX) for each in rest[:ROWS_MAX]],
-            len(matching),
-            matching[-1].number if matching else None,
-            rest[ROWS_MAX].number if len(rest) > ROWS_MAX else None,
-            most_common(each.reason.exception for each in matching),
-            most_common(each.source.topic for each in matching),
-            topic_names.dead_letters(request.group),
-            coverage,
+            rows=[await viewer.view_row(entry, MESSAGE_CHARACTERS_MAX) for entry in rest[:ROWS_MAX]],
+            matching=len(matching),
+            last_number=matching[-1].number if matching else None,
+            next_start=rest[ROWS_MAX].number if len(rest) > ROWS_MAX else None,
+            exceptions=most_common(entry.reason.exception for entry in matching),
+            topics=most_common(entry.source.topic for entry in matching),
+            log_topic=topic_names.dead_letters(request.group),
+            coverage=coverage,
         )
 
     @route("GET", "/groups/{group}/dead-letters/{number}")
@@ -94,7 +94,7 @@ class DeadLetterOperations:
             view,
             viewer.mask_text(entry, stored.reason.trace),
             is_whole_text and entry.status is DeadLetterStatus.WAITING,
-            sum(_precedes(each, entry) for each in _with_status(index.entries())),
+            sum(_precedes(other, entry) for other in _with_status(index.entries())),
         )
 
     @route("POST", "/groups/{group}/dead-letters/{number}/value")
@@ -115,8 +115,8 @@ class DeadLetterOperations:
     ) -> AsyncGenerator[DecisionProgress, None]:
         """Process dead letters again, each once and those of a key in order. An interrupted request can be repeated."""
         async with aclosing(self._decide(request, is_redrive=True)) as steps:
-            async for each in steps:
-                yield each
+            async for progress in steps:
+                yield progress
 
     @route("POST", "/groups/{group}/dead-letters/discard")
     async def discard_dead_letters(
@@ -124,22 +124,26 @@ class DeadLetterOperations:
     ) -> AsyncGenerator[DecisionProgress, None]:
         """Discard dead letters. Records that wait for them are then processed."""
         async with aclosing(self._decide(request, is_redrive=False)) as steps:
-            async for each in steps:
-                yield each
+            async for progress in steps:
+                yield progress
 
-    async def _decide(self, wanted: DeadLetterSelection, *, is_redrive: bool) -> AsyncGenerator[DecisionProgress, None]:
+    async def _decide(
+        self, selection: DeadLetterSelection, *, is_redrive: bool
+    ) -> AsyncGenerator[DecisionProgress, None]:
         """Read the whole topic: a summary may lack the oldest dead letters, which must be redriven first."""
-        async with DeadLetters(wanted.group, bootstrap=self._bootstrap) as dead_letters:
-            numbers = None if wanted.numbers is None else set(wanted.numbers)
+        async with DeadLetters(selection.group, bootstrap=self._bootstrap) as dead_letters:
+            numbers = None if selection.numbers is None else set(selection.numbers)
             chosen = [
-                each
-                for each in DeadLetterViewer(self._viewer, wanted.group).select_entries(
-                    await dead_letters.find(), wanted
+                entry
+                for entry in DeadLetterViewer(self._viewer, selection.group).select_entries(
+                    await dead_letters.find(), selection
                 )
-                if (numbers is None or each.number in numbers) and (wanted.up_to is None or each.number <= wanted.up_to)
+                if (numbers is None or entry.number in numbers)
+                and (selection.up_to is None or entry.number <= selection.up_to)
             ]
             counts: list[int] = []
             decide = dead_letters.redrive if is_redrive else dead_letters.discard
+            # A generator must not yield inside a TaskGroup. The `finally` below cancels and awaits this task.
             work = asyncio.get_running_loop().create_task(decide(chosen, counts.append))
             try:
                 while not work.done():
@@ -153,17 +157,17 @@ class DeadLetterOperations:
     async def _read_index(self, access: LogAccess, caller: Caller, group: str) -> tuple[DeadLetterIndex, LogCoverage]:
         log = (await self._topics.find_topics(access.admin, caller)).dead_letter_topic(group)
         summaries, coverage = await self._summaries.read_new_records(access, [log] if log else [])
-        return next((each.index for each in summaries.values()), DeadLetterIndex()), coverage
+        return next((summary.index for summary in summaries.values()), DeadLetterIndex()), coverage
 
 
 def _with_status(
     entries: Iterable[DeadLetterEntry], status: DeadLetterStatus = DeadLetterStatus.WAITING
 ) -> list[DeadLetterEntry]:
-    return [each for each in entries if each.status is status]
+    return [entry for entry in entries if entry.status is status]
 
 
 def _summarize(group: str, waiting: Sequence[DeadLetterEntry]) -> DeadLetterGroup:
-    exceptions = most_common(each.reason.exception for each in waiting)
+    exceptions = most_common(entry.reason.exception for entry in waiting)
     return DeadLetterGroup(group, len(waiting), waiting[0].died_ms, waiting[-1].died_ms, exceptions)
 
 

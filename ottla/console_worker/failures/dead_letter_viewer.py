@@ -21,13 +21,13 @@ class DeadLetterViewer:
         self._viewer = viewer
         self._topic = topic_names.dead_letters(group)
 
-    def select_entries(self, entries: Iterable[DeadLetterEntry], wanted: FailureFilter) -> list[DeadLetterEntry]:
+    def select_entries(self, entries: Iterable[DeadLetterEntry], selection: FailureFilter) -> list[DeadLetterEntry]:
         """Return the dead letters that match a filter."""
         return [
-            each
-            for each in entries
-            if wanted.matches_record(each.source.topic, each.key)
-            and (not wanted.exception or wanted.matches_cause(self._cause(each)))
+            entry
+            for entry in entries
+            if selection.matches_record(entry.source.topic, entry.key)
+            and (not selection.exception or selection.matches_cause(self._cause(entry)))
         ]
 
     async def view_row(self, entry: DeadLetterEntry, message_characters_max: int | None = None) -> DeadLetterRow:
@@ -35,16 +35,16 @@ class DeadLetterViewer:
         only_key = ConsumerRecord(self._topic, 0, entry.number, entry.died_ms, entry.key, None, ())
         exception, message = self._cause(entry)
         return DeadLetterRow(
-            entry.number,
-            entry.status,
-            entry.source.topic,
-            entry.source.partition,
-            entry.source.offset,
-            (await self._viewer.view_record(only_key, PREVIEW)).key,
-            exception,
-            message[:message_characters_max],
-            entry.reason.attempts,
-            entry.died_ms,
+            number=entry.number,
+            status=entry.status,
+            topic=entry.source.topic,
+            partition=entry.source.partition,
+            offset=entry.source.offset,
+            key=(await self._viewer.view_record(only_key, PREVIEW)).key,
+            exception=exception,
+            message=message[:message_characters_max],
+            attempts=entry.reason.attempts,
+            given_up_ms=entry.died_ms,
             is_edited=entry.at != entry.number,
         )
 

@@ -54,7 +54,7 @@ class NamedCount(Struct, frozen=True):
 
 def most_common(names: Iterable[str]) -> list[NamedCount]:
     """Return the most frequent names, the most frequent first."""
-    return [NamedCount(*each) for each in Counter(filter(None, names)).most_common(COUNTS_MAX)]
+    return [NamedCount(*pair) for pair in Counter(filter(None, names)).most_common(COUNTS_MAX)]
 
 
 @asynccontextmanager

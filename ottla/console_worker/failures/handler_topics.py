@@ -9,16 +9,18 @@ from ottla.client.admin import Admin
 from ottla.cluster.security.caller import Caller
 from ottla.retries import topic_names
 
-KEPT_S = 3.0
+CACHE_S = 3.0
 CALLERS_MAX = 16
 
 
 class LogTopic(NamedTuple):
-    """A topic. topic_id: changes when it is recreated. leaders: by partition, -1 for none."""
+    """A topic that may be a retry log or hold dead letters."""
 
     name: str
     topic_id: str
+    """It changes when the topic is created again."""
     leaders: tuple[int, ...]
+    """The leader of each partition, or -1."""
 
 
 class HandlerTopics:
@@ -37,14 +39,14 @@ class HandlerTopics:
         if group in self._retry_logs:
             return self._retry_logs[group]
         names = {source: topic_names.retry_log(group, source) for source in sorted(self.topics)}
-        found = {source: self.topics[name] for source, name in names.items() if name in self.topics}
+        logs = {source: self.topics[name] for source, name in names.items() if name in self.topics}
         if self.dead_letter_topic(group):
-            self._retry_logs[group] = found
-        return found
+            self._retry_logs[group] = logs
+        return logs
 
     async def list_handler_groups(self, admin: Admin) -> list[str]:
         """Return the groups that have a dead-letter topic, including deleted groups."""
-        known = {topic_names.dead_letters(each.group_id): each.group_id for each in await admin.groups()}
+        known = {topic_names.dead_letters(group.group_id): group.group_id for group in await admin.groups()}
         suffix = f".{topic_names.DEAD_LETTERS}"
         groups = {known.get(name) or topic_names.group_of(name) for name in self.topics if name.endswith(suffix)}
         return sorted(group for group in groups if group and self.dead_letter_topic(group))
@@ -54,22 +56,24 @@ class HandlerTopicCache:
     """Keeps each caller's list of topics for some seconds, so that live views do not request it every second."""
 
     def __init__(self) -> None:
-        self._kept: OrderedDict[Caller, tuple[float, HandlerTopics]] = OrderedDict()
+        self._cache: OrderedDict[Caller, tuple[float, HandlerTopics]] = OrderedDict()
 
     async def find_topics(self, admin: Admin, caller: Caller) -> HandlerTopics:
         """Return the topics that the caller could describe a moment ago."""
         now_s = asyncio.get_running_loop().time()
-        until_s, found = self._kept.get(caller) or (now_s, HandlerTopics({}))
+        until_s, cached = self._cache.get(caller) or (now_s, HandlerTopics({}))
         if now_s < until_s:
-            return found
+            return cached
         topics = {
-            each.name: LogTopic(each.name, each.topic_id, tuple(one.leader_id for one in each.partitions))
-            for each in await admin.topics()
+            topic.name: LogTopic(
+                topic.name, topic.topic_id, tuple(partition.leader_id for partition in topic.partitions)
+            )
+            for topic in await admin.topics()
         }
-        if topics != found.topics:
-            found = HandlerTopics(topics)
-        self._kept[caller] = (now_s + KEPT_S, found)
-        self._kept.move_to_end(caller)
-        if len(self._kept) > CALLERS_MAX:
-            self._kept.popitem(last=False)
-        return found
+        if topics != cached.topics:
+            cached = HandlerTopics(topics)
+        self._cache[caller] = (now_s + CACHE_S, cached)
+        self._cache.move_to_end(caller)
+        if len(self._cache) > CALLERS_MAX:
+            self._cache.popitem(last=False)
+        return cached

@@ -109,18 +109,24 @@ class LogSummaries(Generic[SummaryT]):
 
     def __init__(self, kind: type[SummaryT]) -> None:
         self._kind: type[SummaryT] = kind
-        self._kept: OrderedDict[tuple[str, int], SummaryT] = OrderedDict()
+        self._cache: OrderedDict[tuple[str, int], SummaryT] = OrderedDict()
 
     async def read_new_records(
         self, access: LogAccess, topics: Sequence[LogTopic]
     ) -> tuple[dict[TopicPartition, SummaryT], LogCoverage]:
         """Return the summaries of those partitions that have records."""
         coverage = LogCoverage()
-        leaders = {TopicPartition(it.name, number): one for it in topics for number, one in enumerate(it.leaders)}
-        coverage.problems += [f"{it.topic}-{it.partition} has no leader" for it, one in leaders.items() if one < 0]
+        leaders = {
+            TopicPartition(topic.name, number): leader
+            for topic in topics
+            for number, leader in enumerate(topic.leaders)
+        }
+        coverage.problems += [
+            f"{where.topic}-{where.partition} has no leader" for where, leader in leaders.items() if leader < 0
+        ]
         starts, ends = await bounds(access.admin, [where for where, leader in leaders.items() if leader >= 0])
         deadline_s = asyncio.get_running_loop().time() + READ_S
-        found: dict[TopicPartition, SummaryT] = {}
+        readable: dict[TopicPartition, SummaryT] = {}
         for topic in topics:
             summaries = self._find_summaries(topic, starts, ends)
             try:
@@ -132,35 +138,35 @@ class LogSummaries(Generic[SummaryT]):
             except UnknownFormatError as error:
                 coverage.problems.append(f"{topic.name}: {error}")
             else:
-                found |= summaries
-        for where, summary in found.items():
+                readable |= summaries
+        for where, summary in readable.items():
             left = max(ends[where] - summary.read_to, 0)
             is_full = len(summary) >= LOG_RECORDS_MAX
             coverage.unread += 0 if is_full else left
             coverage.skipped += summary.first - summary.log_start + (left if is_full else 0)
-        self._forget_oldest(len(found))
-        return found, coverage
+        self._forget_oldest(len(readable))
+        return readable, coverage
 
     def _find_summaries(
         self, topic: LogTopic, starts: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]
     ) -> dict[TopicPartition, SummaryT]:
-        found = {}
+        summaries = {}
         for number in range(len(topic.leaders)):
             where, key = TopicPartition(topic.name, number), (topic.topic_id, number)
             if where in starts and starts[where] < ends[where]:
-                summary = self._kept.pop(key, None)
+                summary = self._cache.pop(key, None)
                 if summary is None or not summary.is_valid_for(starts[where], ends[where]):
                     summary = self._kind(starts[where], ends[where])
-                found[where] = self._kept[key] = summary
-        return found
+                summaries[where] = self._cache[key] = summary
+        return summaries
 
     def _forget_oldest(self, needed: int) -> None:
-        others = list(self._kept.items())[: max(len(self._kept) - needed, 0)]
+        others = list(self._cache.items())[: max(len(self._cache) - needed, 0)]
         records = 0
         for count, (key, summary) in enumerate(reversed(others)):
             records += len(summary)
             if records > RECORDS_MAX or count >= LOGS_MAX:
-                del self._kept[key]
+                del self._cache[key]
 
 
 async def _read_topic(

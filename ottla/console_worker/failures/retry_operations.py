@@ -116,22 +116,27 @@ class RetryOperations:
         """Return the groups that have records that wait for a retry."""
         async with reading_logs(self._bootstrap) as access:
             topics = await self._topics.find_topics(access.admin, caller)
-            found, coverage = await self._read_retries(access, caller, await topics.list_handler_groups(access.admin))
-        return RetryOverview([_summarize(group, retries) for group, retries in found.items() if retries], coverage)
+            by_group, coverage = await self._read_retries(
+                access, caller, await topics.list_handler_groups(access.admin)
+            )
+        return RetryOverview([_summarize(group, retries) for group, retries in by_group.items() if retries], coverage)
 
     @route("GET", "/groups/{group}/retries")
     async def list_retries(self, caller: Caller, request: RetrySelection) -> RetryList:
         """Return the first waiting record of each key, those with the earliest first failure first."""
         async with reading_logs(self._bootstrap) as access:
-            found, coverage = await self._read_retries(access, caller, [request.group])
-        matching = sorted(self._select(found[request.group], request), key=lambda each: each.tries.failed_ms)
+            by_group, coverage = await self._read_retries(access, caller, [request.group])
+        matching = sorted(self._select(by_group[request.group], request), key=lambda retry: retry.tries.failed_ms)
         return RetryList(
-            [await self._view_row(request.group, each, MESSAGE_CHARACTERS_MAX) for each in matching[:ROWS_MAX]],
-            len(matching),
-            most_common(_unmasked_cause(each).exception for each in matching),
-            most_common(each.where.topic for each in matching),
-            [topic_names.retry_log(request.group, each) for each in sorted({it.where.topic for it in matching})],
-            coverage,
+            rows=[await self._view_row(request.group, retry, MESSAGE_CHARACTERS_MAX) for retry in matching[:ROWS_MAX]],
+            matching=len(matching),
+            exceptions=most_common(_unmasked_cause(retry).exception for retry in matching),
+            topics=most_common(retry.where.topic for retry in matching),
+            log_topics=[
+                topic_names.retry_log(request.group, topic)
+                for topic in sorted({retry.where.topic for retry in matching})
+            ],
+            coverage=coverage,
         )
 
     @route("GET", "/groups/{group}/retries/{topic}/{partition}/{offset}")
@@ -139,8 +144,10 @@ class RetryOperations:
         """Return a waiting record with its content."""
         group, where = request.group, TopicPartition(request.topic, request.partition)
         async with reading_logs(self._bootstrap) as access:
-            found, _ = await self._read_retries(access, caller, [group])
-            retry = next((each for each in found[group] if (each.where, each.offset) == (where, request.offset)), None)
+            by_group, _ = await self._read_retries(access, caller, [group])
+            retry = next(
+                (retry for retry in by_group[group] if (retry.where, retry.offset) == (where, request.offset)), None
+            )
             if retry is None:
                 raise ResourceNotFoundError(
                     f"offset {request.offset} of {where.topic}-{where.partition} does not wait for a retry any more: "
@@ -176,20 +183,20 @@ class RetryOperations:
         topics = await self._topics.find_topics(access.admin, caller)
         owners = {log: (group, source) for group in groups for source, log in topics.retry_logs(group).items()}
         summaries, coverage = await self._summaries.read_new_records(access, list(owners))
-        found: dict[str, list[PendingRetry]] = {group: [] for group in groups}
+        by_group: dict[str, list[PendingRetry]] = {group: [] for group in groups}
         for where, summary in summaries.items():
             group, source = owners[topics.topics[where.topic]]
-            found[group] += first_of_each_key(TopicPartition(source, where.partition), summary.state)
-        return found, coverage
+            by_group[group] += first_of_each_key(TopicPartition(source, where.partition), summary.state)
+        return by_group, coverage
 
-    def _select(self, retries: Iterable[PendingRetry], wanted: RetrySelection) -> list[PendingRetry]:
+    def _select(self, retries: Iterable[PendingRetry], selection: RetrySelection) -> list[PendingRetry]:
         return [
-            each
-            for each in retries
-            if wanted.matches_record(each.where.topic, each.key)
-            and wanted.partition in (None, each.where.partition)
-            and wanted.offset in (None, each.offset)
-            and (not wanted.exception or wanted.matches_cause(self._cause(wanted.group, each)))
+            retry
+            for retry in retries
+            if selection.matches_record(retry.where.topic, retry.key)
+            and selection.partition in (None, retry.where.partition)
+            and selection.offset in (None, retry.offset)
+            and (not selection.exception or selection.matches_cause(self._cause(selection.group, retry)))
         ]
 
     def _cause(self, group: str, retry: PendingRetry) -> FailureCause:
@@ -201,30 +208,31 @@ class RetryOperations:
         only_key = ConsumerRecord(*retry.where, retry.offset, 0, retry.key, None, ())
         exception, message = self._cause(group, retry)
         return RetryRow(
-            *retry.where,
-            retry.offset,
-            (await self._viewer.view_record(only_key, PREVIEW)).key,
-            retry.state,
-            exception,
-            message[:message_characters_max],
-            retry.tries.calls,
-            retry.behind,
-            retry.tries.failed_ms if retry.tries.failed_ms >= 0 else None,
-            retry.due_ms,
+            topic=retry.where.topic,
+            partition=retry.where.partition,
+            offset=retry.offset,
+            key=(await self._viewer.view_record(only_key, PREVIEW)).key,
+            state=retry.state,
+            exception=exception,
+            message=message[:message_characters_max],
+            attempts=retry.tries.calls,
+            behind=retry.behind,
+            failed_ms=retry.tries.failed_ms if retry.tries.failed_ms >= 0 else None,
+            due_ms=retry.due_ms,
         )
 
 
 def _unmasked_cause(retry: PendingRetry) -> FailureCause:
-    found = _REASON.fullmatch(retry.tries.reason)
-    return FailureCause(found[1], found[2]) if found else FailureCause("", retry.tries.reason)
+    match = _REASON.fullmatch(retry.tries.reason)
+    return FailureCause(match[1], match[2]) if match else FailureCause("", retry.tries.reason)
 
 
 def _summarize(group: str, retries: Sequence[PendingRetry]) -> RetryGroup:
     return RetryGroup(
-        group,
-        len(retries),
-        sum(1 + each.behind for each in retries),
-        min((each.due_ms for each in retries if each.due_ms), default=None),
-        any(each.state == OUTAGE for each in retries),
-        most_common(_unmasked_cause(each).exception for each in retries),
+        group=group,
+        keys=len(retries),
+        waiting=sum(1 + retry.behind for retry in retries),
+        due_ms=min((retry.due_ms for retry in retries if retry.due_ms), default=None),
+        is_outage=any(retry.state == OUTAGE for retry in retries),
+        exceptions=most_common(_unmasked_cause(retry).exception for retry in retries),
     )

@@ -28,7 +28,7 @@ class CelFilter:
     """One compiled expression."""
 
     def __init__(self, expression: str) -> None:
-        """Raises CelFilterError."""
+        """Compile an expression. Raises CelFilterError."""
         try:
             from cel_expr_python import cel
         except ModuleNotFoundError:
@@ -47,17 +47,17 @@ class CelFilter:
             ) from None
 
     def is_true_for(self, variables: dict[str, Any]) -> bool:
-        """Raises CelFilterError, for example if the value lacks a field, and CelMemoryError."""
+        """Evaluate the expression. Raises CelFilterError, for example if the value lacks a field, and CelMemoryError."""
         try:
             result = self._program.eval(data=variables)
-            found = result.value()
+            value = result.value()
         except MemoryError:
             raise CelMemoryError("the filter needs more memory than the console has: build no long strings") from None
         except (RuntimeError, ValueError, TypeError) as error:
             raise CelFilterError(_reason(error)) from None
-        if isinstance(found, bool):
-            return found
-        raise CelFilterError(_reason(found) if result.type() == self._error_type else "it is neither true nor false")
+        if isinstance(value, bool):
+            return value
+        raise CelFilterError(_reason(value) if result.type() == self._error_type else "it is neither true nor false")
 
 
 def _reason(error: object) -> str:

@@ -31,8 +31,8 @@ class ValueMask:
 
     def __init__(self, rules: Sequence[MaskingRule]) -> None:
         self._hides_all = any(not rule.fields and not rule.patterns for rule in rules)
-        self._fields = {_plain_name(each) for rule in rules for each in rule.fields}
-        self._patterns = [compile_masking_pattern(each) for rule in rules for each in rule.patterns]
+        self._fields = {_plain_name(field) for rule in rules for field in rule.fields}
+        self._patterns = [compile_masking_pattern(pattern) for rule in rules for pattern in rule.patterns]
 
     def mask_value(self, value: Payload) -> Payload:
         """Return the value without the masked parts. A value whose parts cannot be told apart is hidden."""
@@ -70,11 +70,11 @@ class ValueMask:
             return {
                 self._mask_patterns(name): MASKED
                 if _plain_name(name) in self._fields
-                else self._mask_part(each, depth + 1)
-                for name, each in part.items()
+                else self._mask_part(value, depth + 1)
+                for name, value in part.items()
             }
         if isinstance(part, list | tuple):
-            return [self._mask_part(each, depth + 1) for each in part]
+            return [self._mask_part(item, depth + 1) for item in part]
         if isinstance(part, str):
             # This may be JSON inside of a string.
             is_nested = self._fields and part.lstrip()[:1] in ("{", "[")
@@ -85,7 +85,7 @@ class ValueMask:
 
     def _mask_patterns(self, text: str) -> str:
         """Find all matches first: a replacement by one pattern could keep another from matching."""
-        spans = sorted(found.span() for each in self._patterns for found in each.finditer(text) if found.group())
+        spans = sorted(match.span() for pattern in self._patterns for match in pattern.finditer(text) if match.group())
         parts, position = list[str](), 0
         for start, end in spans:
             if start >= position:
@@ -138,12 +138,12 @@ def _covers(rule: MaskingRule, topic: str) -> bool:
         sources = [".".join(parts[first:]) for first in range(len(parts))]
         # The retry log of a retry log has too many readings.
         return topic.count(f".{RETRY_LOG}") > 1 or any(_covers(rule, source) for source in sources)
-    found = _RETRY_TOPIC.fullmatch(topic)
-    return found is not None and _covers(rule, found[1])
+    match = _RETRY_TOPIC.fullmatch(topic)
+    return match is not None and _covers(rule, match[1])
 
 
 def _has_field_names(content: Any) -> bool:
-    return isinstance(content, dict) or (isinstance(content, list) and all(isinstance(it, dict) for it in content))
+    return isinstance(content, dict) or (isinstance(content, list) and all(isinstance(item, dict) for item in content))
 
 
 def _plain_name(name: str) -> str:

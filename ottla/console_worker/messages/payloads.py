@@ -24,16 +24,15 @@ _decode_msgpack = msgspec.msgpack.Decoder(ext_hook=lambda _code, data: bytes(dat
 
 
 class Payload(NamedTuple):
-    """A decoded key or value.
-
-    content: lists, dicts and their like for a structured format, a str for text, bytes for hex, otherwise None.
-    source: the JSON that it was decoded from, which has the exact digits of its numbers. note: a remark for the user.
-    """
+    """A decoded key or value."""
 
     format: PayloadFormat
     content: Any
+    """Lists, dicts and scalars for a structured format, a str for text, bytes for hex, otherwise None."""
     source: bytes | None = None
+    """The JSON that it was decoded from, which has the exact digits of its numbers."""
     note: str = ""
+    """A remark for the user."""
 
     def as_text(self) -> str:
         """Return JSON for a structured format, and pairs of digits for hex."""
@@ -46,7 +45,7 @@ class RegisteredFormat(Protocol):
     """Decodes the payloads that have one schema id."""
 
     def decode_framed(self, data: bytes) -> Payload:
-        """data: the bytes after the id. Raises PayloadError, ValueError, RecursionError."""
+        """Decode the bytes after the schema id. Raises PayloadError, ValueError, RecursionError."""
         ...
 
 
@@ -105,7 +104,11 @@ def guess_format(data: bytes) -> ChosenFormat:
 
 
 def _decode_registered(data: bytes, schemas: Mapping[int, RegisteredFormat]) -> Payload:
-    found = registered_id(data)
-    if found not in schemas:
-        raise PayloadError(f"schema {found} was not looked up" if found else "it does not begin with a schema id")
-    return schemas[found].decode_framed(data[HEAD_BYTES:])._replace(note=f"Schema {found}.")
+    payload_schema_id = registered_id(data)
+    if payload_schema_id not in schemas:
+        raise PayloadError(
+            f"schema {payload_schema_id} was not looked up"
+            if payload_schema_id
+            else "it does not begin with a schema id"
+        )
+    return schemas[payload_schema_id].decode_framed(data[HEAD_BYTES:])._replace(note=f"Schema {payload_schema_id}.")

@@ -15,7 +15,7 @@ class RecordMatcher:
     """Has the conditions of one request on the contents of records."""
 
     def __init__(self, selection: MessageSelection, viewer: RecordViewer) -> None:
-        """Raises CelFilterError."""
+        """Prepare the conditions. Raises CelFilterError for an invalid filter."""
         self.problems = MessageProblems()
         self._viewer = viewer
         self._format = selection.format
@@ -43,9 +43,9 @@ class RecordMatcher:
         self.problems.unreadable_reason = self.problems.unreadable_reason or reason
 
     def _has_header(self, record: ConsumerRecord) -> bool:
-        name, equals, wanted = self._header
+        name, equals, expected = self._header
         headers = self._viewer.visible_headers(record)
-        return any(each == name and (not equals or data == wanted.encode()) for each, data in headers)
+        return any(header_name == name and (not equals or data == expected.encode()) for header_name, data in headers)
 
     def _has_text(self, record: ConsumerRecord, value: Payload) -> bool:
         if self._text in _searchable(value).casefold():

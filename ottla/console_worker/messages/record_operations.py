@@ -66,8 +66,8 @@ class MessageOperations:
             start = (await find_offsets(view, {where: OffsetSpec.EARLIEST}))[where].offset
             end = (await find_offsets(view, {where: OffsetSpec.LATEST}))[where].offset
             if not start <= address.offset < end:
-                kept = f"it has offsets {start} to {end - 1}" if start < end else "it is empty"
-                raise ResourceNotFoundError(f"{missing}: {kept}")
+                available = f"it has offsets {start} to {end - 1}" if start < end else "it is empty"
+                raise ResourceNotFoundError(f"{missing}: {available}")
             fetched = await fetch_batches(view, where, address.offset, 1, "read_uncommitted")
         finally:
             await view.close()

@@ -87,15 +87,15 @@ class RecordViewer:
         """Return the view of a record. For a dead letter or a retry, give the record the name of its source topic."""
         await self.load_schemas(record)
         return RecordView(
-            record.partition,
-            record.offset,
-            record.timestamp_ms,
-            _view(self.decode_key(record), record.key, limits.key),
-            _view(self.decode_value(record, chosen), record.value, limits.value),
-            [_header_view(each, limits.header) for each in self.visible_headers(record)[: limits.headers]],
-            len(record.headers),
-            self.is_masked(record),
-            LABELS.get(type(record)),
+            partition=record.partition,
+            offset=record.offset,
+            timestamp_ms=record.timestamp_ms,
+            key=_view(self.decode_key(record), record.key, limits.key),
+            value=_view(self.decode_value(record, chosen), record.value, limits.value),
+            headers=[_header_view(header, limits.header) for header in self.visible_headers(record)[: limits.headers]],
+            header_count=len(record.headers),
+            is_masked=self.is_masked(record),
+            transaction=LABELS.get(type(record)),
         )
 
     def mask_failure_text(self, topic: str, text: str, headers: Sequence[Header] = ()) -> str:
@@ -110,8 +110,8 @@ class RecordViewer:
     async def load_schemas(self, record: ConsumerRecord) -> None:
         """Fetch the schemas that `decode_key` and `decode_value` need for a record."""
         for data in (record.key, record.value):
-            if found := registered_id(data):
-                await self._formats.load_format(found)
+            if schema_id := registered_id(data):
+                await self._formats.load_format(schema_id)
 
     def decode_key(self, record: ConsumerRecord) -> Payload:
         """Return the key, which is never masked. A key like 17 is text, not JSON."""
@@ -129,7 +129,7 @@ class RecordViewer:
     def visible_headers(self, record: ConsumerRecord) -> Sequence[Header]:
         """Return the masked headers."""
         mask = self._masks.find_mask(record.topic, record.headers)
-        return record.headers if mask is None else [mask.mask_header(each) for each in record.headers]
+        return record.headers if mask is None else [mask.mask_header(header) for header in record.headers]
 
 
 def _header_view(header: Header, characters_max: int) -> HeaderView:

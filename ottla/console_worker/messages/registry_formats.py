@@ -43,19 +43,19 @@ class RegistryFormats:
         """Put the format of a schema, or the reason why it is missing, into `known`."""
         now_s = asyncio.get_running_loop().time()
         if now_s > self._failures_end_s:
-            self.known = {number: each for number, each in self.known.items() if number not in self._failed}
+            self.known = {number: registered for number, registered in self.known.items() if number not in self._failed}
             self._failed.clear()
             self._failures_end_s = now_s + FAILURES_KEPT_S
         if schema_id in self.known or len(self._failed) >= FAILURES_MAX:
             return
         try:
-            found = await self._look_up(schema_id)
+            registered = await self._look_up(schema_id)
         except OttlaError as error:
-            found = _MissingFormat(str(error))
+            registered = _MissingFormat(str(error))
             self._failed.add(schema_id)
         if len(self.known) >= FORMATS_MAX:
             del self.known[next(iter(self.known))]
-        self.known[schema_id] = found
+        self.known[schema_id] = registered
 
     async def _look_up(self, schema_id: int) -> RegisteredFormat:
         if not self._url:
@@ -88,8 +88,8 @@ class _SchemaFormat(Target):
         self._schema = schema
 
     def decode_framed(self, data: bytes) -> Payload:
-        found: Payload = self._schema.read(data, self)
-        return found
+        payload: Payload = self._schema.read(data, self)
+        return payload
 
     def from_value(self, value: bytes) -> Payload:
         return self.from_json(value)
@@ -103,13 +103,13 @@ class _SchemaFormat(Target):
 
 class _ProtobufFormat:
     def __init__(self, files: Sequence[FileDescriptorProto]) -> None:
-        """files: the schema's file last, after those that it imports. Raises PayloadError."""
+        """Load a schema, whose file comes last, after those that it imports. Raises PayloadError."""
         self._pool = descriptor_pool.DescriptorPool()
         self._file = files[-1]
         try:
-            for each in files:
-                repair_descriptor(each)
-                self._pool.AddSerializedFile(each.SerializeToString())
+            for file in files:
+                repair_descriptor(file)
+                self._pool.AddSerializedFile(file.SerializeToString())
         except TypeError as error:
             raise PayloadError(f"its protobuf schema is invalid: {error}") from None
 
@@ -130,7 +130,7 @@ class _ProtobufFormat:
             )
         except (LookupError, DecodeError, json_format.Error) as error:
             raise PayloadError(f"it does not match its protobuf schema: {error}") from None
-        encoded = {base64.b64encode(each).decode(): each for each in self._find_bytes(message) if each}
+        encoded = {base64.b64encode(raw).decode(): raw for raw in self._find_bytes(message) if raw}
         return Payload("protobuf", _restore_bytes(content, encoded) if encoded else content)
 
     def _parse_message(self, name: str, data: bytes) -> Message:
@@ -148,16 +148,16 @@ class _ProtobufFormat:
             else:
                 yield from self._find_bytes(fields)
         elif not isinstance(part, str | int | float):
-            for each in part.values() if isinstance(part, Mapping) else part:
-                yield from self._find_bytes(each)
+            for item in part.values() if isinstance(part, Mapping) else part:
+                yield from self._find_bytes(item)
 
 
 def _restore_bytes(content: Any, encoded: Mapping[str, bytes]) -> Any:
     """Undo the base64 of protobuf's JSON. Masking hides bytes, but cannot find a secret in their base64."""
     if isinstance(content, dict):
-        return {name: _restore_bytes(each, encoded) for name, each in content.items()}
+        return {name: _restore_bytes(value, encoded) for name, value in content.items()}
     if isinstance(content, list):
-        return [_restore_bytes(each, encoded) for each in content]
+        return [_restore_bytes(item, encoded) for item in content]
     return encoded.get(content, content) if isinstance(content, str) else content
 
 
@@ -167,8 +167,8 @@ def repair_descriptor(file: FileDescriptorProto) -> None:
     for message in messages:
         messages += message.nested_type
         for field in message.field:
-            if found := _MAP.fullmatch(field.type_name):
-                _add_map_entry(message, field, found[1], found[2])
+            if match := _MAP.fullmatch(field.type_name):
+                _add_map_entry(message, field, match[1], match[2])
             elif field.proto3_optional and file.syntax != "proto3":
                 field.ClearField("proto3_optional")
             elif field.proto3_optional and not field.HasField("oneof_index"):

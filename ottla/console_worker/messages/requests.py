@@ -127,5 +127,5 @@ def encode_positions(offsets: dict[int, int]) -> str:
 
 def decode_positions(text: str) -> dict[int, int]:
     """Read valid PartitionOffsets."""
-    pairs = (each.split(":") for each in text.split(",") if each)
+    pairs = (pair.split(":") for pair in text.split(",") if pair)
     return {int(partition): int(offset) for partition, offset in pairs}

@@ -64,18 +64,21 @@ class MessageSearchOperations:
     ) -> AsyncGenerator[MessageSearchEvent, None]:
         """Search a topic, and report matches and progress. It ends at the limit, at the end, or after ten minutes."""
         loop = asyncio.get_running_loop()
-        matcher, yield_budget = RecordMatcher(request, self._viewer), YieldBudget()
+        matcher = RecordMatcher(request, self._viewer)
+        yield_budget = YieldBudget()
         async with self._open_scan(caller, request, matcher) as scan:
-            left, end_s, is_over = request.limit, loop.time() + SEARCH_S_MAX, False
+            deadline_s = loop.time() + SEARCH_S_MAX
+            left = request.limit
+            is_over = False
             while not is_over:
                 views: list[RecordView] = []
-                progress_s = loop.time() + PROGRESS_S
-                while not is_over and loop.time() < progress_s:
+                next_event_s = loop.time() + PROGRESS_S
+                while not is_over and loop.time() < next_event_s:
                     for record in await scan.take_matches(left):
                         views.append(await self._viewer.view_record(record, PREVIEW, request.format))
                         left -= 1
                         await yield_budget.pause()
-                    is_over = scan.is_finished or not left or loop.time() > end_s
+                    is_over = scan.is_finished or not left or loop.time() > deadline_s
                 yield MessageSearchEvent(
                     records=views,
                     read=scan.total - scan.unread,
@@ -117,9 +120,11 @@ class MessageSearchOperations:
     async def _chunks(
         self, caller: Caller, request: MessageDownloadRequest, file: CsvFile | JsonLinesFile
     ) -> AsyncGenerator[bytes, None]:
-        matcher, yield_budget = RecordMatcher(request, self._viewer), YieldBudget()
+        matcher = RecordMatcher(request, self._viewer)
+        yield_budget = YieldBudget()
         async with self._open_scan(caller, request, matcher) as scan:
-            left, chunk = request.limit, bytearray(file.first_line)
+            left = request.limit
+            chunk = bytearray(file.first_line)
             while True:
                 for record in await scan.take_matches(left):
                     if type(record) in LABELS:

@@ -15,18 +15,18 @@ from ottla.records.key_partition import partition_for_key
 
 KEPT_BYTES_MAX = 16 << 20
 """For the matches of all partitions together, but each keeps at least one."""
-TAKEN_MAX = 200
+MATCHES_PER_STEP = 200
 
 
 class TopicScan:
     """Returns the matches of one request. Those of one partition are in the order of their offsets."""
 
     def __init__(self, scans: Sequence[PartitionScan], ends: dict[int, int], partition_count: int) -> None:
-        """ends: of the selected partitions, when the scan began."""
+        """`ends` has the end offsets of the selected partitions when the scan began."""
         self.ends = ends
         self.partition_count = partition_count
-        self.total = sum(each.unread for each in scans)
-        self._heap = [(each.rank, each.where.partition, each) for each in scans if each.unread]
+        self.total = sum(scan.unread for scan in scans)
+        self._heap = [(scan.rank, scan.where.partition, scan) for scan in scans if scan.unread]
         heapq.heapify(self._heap)
 
     @classmethod
@@ -51,8 +51,13 @@ class TopicScan:
         context = ScanContext(view, matcher, times_ms, KEPT_BYTES_MAX // max(len(partitions), 4))
         kind = BackwardScan if request.order == "newest" else ForwardScan
         scans = [
-            kind(context, TopicPartition(topic, each), max(it[each] for it in starts), min(it[each] for it in ends))
-            for each in partitions
+            kind(
+                context,
+                TopicPartition(topic, partition),
+                max(bound[partition] for bound in starts),
+                min(bound[partition] for bound in ends),
+            )
+            for partition in partitions
         ]
         return cls(scans, latest, count)
 
@@ -76,11 +81,11 @@ class TopicScan:
         if self._heap and not self._heap[0][2].matches:
             await self._heap[0][2].read_step()
             self._reorder_first()
-        taken: list[ConsumerRecord] = []
-        while self._heap and self._heap[0][2].matches and len(taken) < min(count_max, TAKEN_MAX):
-            taken.append(self._heap[0][2].matches.popleft())
+        matches: list[ConsumerRecord] = []
+        while self._heap and self._heap[0][2].matches and len(matches) < min(count_max, MATCHES_PER_STEP):
+            matches.append(self._heap[0][2].matches.popleft())
             self._reorder_first()
-        return taken
+        return matches
 
     def _reorder_first(self) -> None:
         _, partition, scan = heapq.heappop(self._heap)
@@ -106,7 +111,7 @@ def select_partitions(selection: MessageSelection, count: int) -> list[int]:
     return named or list(range(count))
 
 
-async def _offsets(view: ClusterView, topic: str, partitions: list[int], wanted: OffsetSpec | int) -> dict[int, int]:
+async def _offsets(view: ClusterView, topic: str, partitions: list[int], spec: OffsetSpec | int) -> dict[int, int]:
     """Leave out the partitions that have no record at or after a time."""
-    found = await find_offsets(view, {(topic, each): wanted for each in partitions})
-    return {partition: each.offset for (_, partition), each in found.items() if each.offset >= 0}
+    offsets = await find_offsets(view, {(topic, partition): spec for partition in partitions})
+    return {partition: listed.offset for (_, partition), listed in offsets.items() if listed.offset >= 0}

@@ -31,10 +31,10 @@ POLLED_MAX = 50
 
 
 class TopicTail:
-    """Serves one request."""
+    """Collects the new matches of one request, and reports them as events."""
 
     def __init__(self, consumer: Consumer, selection: MessageSelection, viewer: RecordViewer) -> None:
-        """Raises CelFilterError."""
+        """Prepare the tail. Raises CelFilterError for an invalid filter."""
         self._consumer = consumer
         self._selection = selection
         self._viewer = viewer
@@ -43,14 +43,14 @@ class TopicTail:
         self._matches: list[tuple[int, int, ConsumerRecord]] = []
         """A heap by timestamp and arrival. After a pause, one partition's old records may follow another's newest."""
         self._arrivals = itertools.count()
-        self._kept_bytes = 0
+        self._buffered_bytes = 0
         self._skipped = 0
 
     async def start_tail(self, admin: Admin) -> None:
         """Begin at the request's positions, or else at the end. Raises OttlaError."""
         topic = self._selection.topic
         count = len(await self._consumer.partitions_of(topic))
-        partitions = [TopicPartition(topic, each) for each in select_partitions(self._selection, count)]
+        partitions = [TopicPartition(topic, index) for index in select_partitions(self._selection, count)]
         # The high watermarks, where a search ends. From the last stable offsets, its pending records would repeat.
         ends = await admin.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
         given = decode_positions(self._selection.positions)
@@ -69,10 +69,12 @@ class TopicTail:
         for _, _, record in sorted(self._matches):
             views.append(await self._viewer.view_record(record, PREVIEW, self._selection.format))
             await self._yield_budget.pause()
-        positions = {each.partition: self._consumer.position(each) or 0 for each in self._consumer.assignment}
+        positions = {
+            partition.partition: self._consumer.position(partition) or 0 for partition in self._consumer.assignment
+        }
         event = MessageTailEvent(views, self._skipped, encode_positions(positions), self._matcher.problems)
         self._matches.clear()
-        self._kept_bytes = self._skipped = 0
+        self._buffered_bytes = self._skipped = 0
         return event
 
     async def _poll_once(self, timeout_s: float) -> None:
@@ -89,17 +91,17 @@ class TopicTail:
 
     def _add_match(self, record: ConsumerRecord) -> None:
         heapq.heappush(self._matches, (record.timestamp_ms, next(self._arrivals), record))
-        self._kept_bytes += memory_of(record)
-        while len(self._matches) > SHOWN_MAX or (self._kept_bytes > KEPT_BYTES_MAX and len(self._matches) > 1):
-            self._kept_bytes -= memory_of(heapq.heappop(self._matches)[2])
+        self._buffered_bytes += memory_of(record)
+        while len(self._matches) > SHOWN_MAX or (self._buffered_bytes > KEPT_BYTES_MAX and len(self._matches) > 1):
+            self._buffered_bytes -= memory_of(heapq.heappop(self._matches)[2])
             self._skipped += 1
 
     def _skip_lag(self) -> None:
-        lags = {each: self._consumer.lag(each) or 0 for each in self._consumer.assignment}
+        lags = {partition: self._consumer.lag(partition) or 0 for partition in self._consumer.assignment}
         if sum(lags.values()) <= LAG_MAX:
             return
-        kept = SHOWN_MAX // len(lags)
-        for each, lag in lags.items():
-            if lag > kept:
-                self._consumer.seek(each, (self._consumer.position(each) or 0) + lag - kept)
-                self._skipped += lag - kept
+        lag_to_keep = SHOWN_MAX // len(lags)
+        for partition, lag in lags.items():
+            if lag > lag_to_keep:
+                self._consumer.seek(partition, (self._consumer.position(partition) or 0) + lag - lag_to_keep)
+                self._skipped += lag - lag_to_keep
