@@ -1,1 +1,4 @@
-"""Measures a cluster from the client's side: throughput, latency, failover."""
+"""Measures a cluster from the client's side, for `ottla bench`.
+
+`throughput`, `latency` and `failover` are independent of each other; `figures` has what their results share.
+"""

@@ -22,11 +22,12 @@ LIMIT_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One failover. gap_s: the longest time between two acknowledgements around it."""
+    """One failover."""
 
     victim: int
     was_controller: bool
     gap_s: float
+    """The longest time between two acknowledgements around it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,11 +44,11 @@ class FailoverFigures:
 
     def facts(self) -> dict[str, object]:
         """Return the results as names and numbers."""
-        gaps = [each.gap_s for each in self.rounds]
+        gaps = [round_.gap_s for round_ in self.rounds]
         return {
             "how": self.how,
             "rounds": len(self.rounds),
-            "of_the_controller": sum(each.was_controller for each in self.rounds),
+            "of_the_controller": sum(round_.was_controller for round_ in self.rounds),
             "gap_p50_s": round(percentile(gaps, 50), 3),
             "gap_max_s": round(max(gaps, default=0.0), 3),
             "acked": self.acked,

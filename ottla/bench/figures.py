@@ -27,33 +27,31 @@ class Latencies:
 
 @dataclass(frozen=True, slots=True)
 class Throughput:
-    """The result of a throughput benchmark.
-
-    records and bytes (of values) in `seconds`; latencies are from send to acknowledgement.
-    """
+    """The result of a throughput benchmark. Latencies are from send to acknowledgement."""
 
     records: int
     size_bytes: int
+    """The bytes of all values."""
     seconds: float
     p50_ms: float | None = None
     p99_ms: float | None = None
 
     def facts(self) -> dict[str, float | int]:
         """Return the results as names and numbers."""
-        found: dict[str, float | int] = {
+        figures: dict[str, float | int] = {
             "records": self.records,
             "seconds": round(self.seconds, 3),
             "records_per_s": round(self.records / self.seconds),
             "mb_per_s": round(self.size_bytes / self.seconds / 1e6, 2),
         }
         if self.p50_ms is not None and self.p99_ms is not None:
-            found |= {"ack_p50_ms": self.p50_ms, "ack_p99_ms": self.p99_ms}
-        return found
+            figures |= {"ack_p50_ms": self.p50_ms, "ack_p99_ms": self.p99_ms}
+        return figures
 
 
-def percentile(values: Iterable[float], wanted: float) -> float:
+def percentile(values: Iterable[float], rank: float) -> float:
     """Return the nearest-rank percentile (0 to 100) of the values, 0 if there are none."""
     ordered: Sequence[float] = sorted(values)
     if not ordered:
         return 0.0
-    return ordered[max(0, math.ceil(len(ordered) * wanted / 100) - 1)]
+    return ordered[max(0, math.ceil(len(ordered) * rank / 100) - 1)]

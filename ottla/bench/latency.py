@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from ottla.bench.figures import Latencies
 from ottla.client.cluster_view import ClusterView
@@ -12,7 +12,7 @@ from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc
 
 Progress = Callable[[int], None]
-Send = Callable[[], "asyncio.Future[None]"]
+Send = Callable[[], Awaitable[None]]
 TIMEOUT_S = 30.0
 
 
@@ -50,23 +50,21 @@ async def sdk(bootstrap: str, topic: str, *, rate: int, seconds: float, size: in
         return await _send_at_rate(send, rate, seconds, progress)
 
 
-async def _send_at_rate(
-    send: Callable[[], "asyncio.Future[None] | object"], rate: int, seconds: float, progress: Progress
-) -> Latencies:
+async def _send_at_rate(send: Send, rate: int, seconds: float, progress: Progress) -> Latencies:
     """Send at a steady rate without waiting for responses (open loop), so that slow responses are not hidden.
 
     A measurement starts when the record is sent, because the event loop's timers are coarse.
     """
     latencies = Latencies()
 
-    async def one(handed_s: float) -> None:
-        await send()  # type: ignore[misc]
-        latencies.add(time.perf_counter() - handed_s)
+    async def measure(sent_s: float) -> None:
+        await send()
+        latencies.add(time.perf_counter() - sent_s)
         progress(1)
 
     began_s = time.perf_counter()
     async with asyncio.TaskGroup() as tasks:
         for number in range(int(rate * seconds)):
             await asyncio.sleep(max(0.0, began_s + number / rate - time.perf_counter()))
-            tasks.create_task(one(time.perf_counter()))
+            tasks.create_task(measure(time.perf_counter()))
     return latencies

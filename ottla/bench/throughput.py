@@ -12,7 +12,7 @@ from ottla.client.producer import CompressionName, Producer
 
 Progress = Callable[[int], None]
 # The number of records between two checks of the clock and the event loop.
-TURN_RECORDS = 500
+RECORDS_PER_STEP = 500
 MAX_WAIT_S = 30.0
 
 
@@ -41,8 +41,8 @@ async def produce(
     async with Producer(bootstrap, compression=compression, linger_ms=linger_ms) as producer:
         await producer.partitions_for(topic)
         began_s = time.perf_counter()
-        for start in range(0, records, TURN_RECORDS):
-            count = min(TURN_RECORDS, records - start)
+        for start in range(0, records, RECORDS_PER_STEP):
+            count = min(RECORDS_PER_STEP, records - start)
             for _ in range(count):
                 delivery = await producer.send(topic, value)
             watch(delivery)
@@ -57,16 +57,16 @@ async def produce(
 
 async def consume(bootstrap: str, topic: str, *, records: int, progress: Progress) -> Throughput:
     """Consume a topic from the beginning. Raises OttlaError, also if it has too few records."""
-    size = found = 0
+    size = consumed = 0
     async with Consumer(bootstrap, max_buffer_bytes=32 << 20) as consumer:
         consumer.assign(await consumer.partitions_of(topic))
         began_s = time.perf_counter()
-        while found < records:
-            got = await consumer.poll(timeout_s=MAX_WAIT_S, max_records=5000)
-            if not got:
-                raise ClientError(f"{topic} returned {found} of {records} records, then none for {MAX_WAIT_S:g} s")
-            found += len(got)
-            size += sum(len(record.value or b"") for record in got)
-            progress(len(got))
+        while consumed < records:
+            polled = await consumer.poll(timeout_s=MAX_WAIT_S, max_records=5000)
+            if not polled:
+                raise ClientError(f"{topic} returned {consumed} of {records} records, then none for {MAX_WAIT_S:g} s")
+            consumed += len(polled)
+            size += sum(len(record.value or b"") for record in polled)
+            progress(len(polled))
         seconds = time.perf_counter() - began_s
-    return Throughput(found, size, seconds)
+    return Throughput(consumed, size, seconds)

@@ -33,7 +33,7 @@ NODES = 3
 # The duration over which the file is sent, so that the leader dies in the middle.
 STREAM_S = 5.0
 KILL_AT = 0.4
-TURN_S = 0.01
+STEP_S = 0.01
 READ_MAX_WAIT_S = 30.0
 
 
@@ -160,24 +160,24 @@ async def _send(producer: Producer, file: Path, count: int, acks: Acks, timeline
         await delivery
         acks.note(timeline.now_s())
 
-    per_turn = max(1, int(count * TURN_S / STREAM_S))
+    per_step = max(1, int(count * STEP_S / STREAM_S))
     sent = 0
     async with asyncio.TaskGroup() as noting:
         async for record in records_of(file):
             noting.create_task(note(await producer.send(TOPIC, record, partition=0)))
             sent += 1
-            if sent % per_turn == 0:
-                await asyncio.sleep(TURN_S)
+            if sent % per_step == 0:
+                await asyncio.sleep(STEP_S)
 
 
 async def _read(consumer: Consumer, count: int) -> Content:
     consumer.assign(await consumer.partitions_of(TOPIC))
-    counter, found = ContentCounter(), 0
-    while found < count:
+    counter, consumed = ContentCounter(), 0
+    while consumed < count:
         records = await consumer.poll(timeout_s=READ_MAX_WAIT_S)
         if not records:
-            raise LocalClusterError(f"no record arrived for {READ_MAX_WAIT_S:g} s after {found} of {count}")
+            raise LocalClusterError(f"no record arrived for {READ_MAX_WAIT_S:g} s after {consumed} of {count}")
         for record in records:
             counter.add(record.value or b"")
-        found += len(records)
+        consumed += len(records)
     return counter.content()

@@ -10,7 +10,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2, admin_pb2_grpc
 
 POLL_S = 0.005
-ASK_TIMEOUT_S = 0.5
+REQUEST_TIMEOUT_S = 0.5
 
 
 class LeaderWatch:
@@ -28,9 +28,9 @@ class LeaderWatch:
     async def poll_cluster(self) -> None:
         """Query any node once. Keeps the last state if none responds."""
         for node in self._cluster.nodes:
-            found = await _ask(node.grpc, self._topic)
-            if found is not None:
-                partition = found.topics[0].partitions[0]
+            metadata = await _fetch_metadata(node.grpc, self._topic)
+            if metadata is not None:
+                partition = metadata.topics[0].partitions[0]
                 self.leader, self.epoch = partition.leader_id, partition.leader_epoch
                 return
 
@@ -39,12 +39,14 @@ class LeaderWatch:
         survivors = [node.grpc for node in self._cluster.nodes if node.node_id != dead]
         while True:
             for address in survivors:
-                found = await _ask(address, self._topic)
-                if found is None:
+                metadata = await _fetch_metadata(address, self._topic)
+                if metadata is None:
                     continue
-                if self.noticed_s is None and any(broker.node_id == dead and broker.fenced for broker in found.brokers):
+                if self.noticed_s is None and any(
+                    broker.node_id == dead and broker.fenced for broker in metadata.brokers
+                ):
                     self.noticed_s = self._timeline.print_event(f"node {dead} is fenced: the controller has noticed")
-                partition = found.topics[0].partitions[0]
+                partition = metadata.topics[0].partitions[0]
                 if partition.leader_id not in (-1, dead):
                     self.leader, self.epoch = partition.leader_id, partition.leader_epoch
                     self.moved_s = self._timeline.print_event(
@@ -55,12 +57,12 @@ class LeaderWatch:
             await asyncio.sleep(POLL_S)
 
 
-async def _ask(address: str, topic: str) -> admin_pb2.GetMetadataResponse | None:
+async def _fetch_metadata(address: str, topic: str) -> admin_pb2.GetMetadataResponse | None:
     async with grpc.aio.insecure_channel(address) as channel:
         try:
-            found = await admin_pb2_grpc.AdminServiceStub(channel).GetMetadata(
-                admin_pb2.GetMetadataRequest(topics=[topic]), timeout=ASK_TIMEOUT_S
+            metadata = await admin_pb2_grpc.AdminServiceStub(channel).GetMetadata(
+                admin_pb2.GetMetadataRequest(topics=[topic]), timeout=REQUEST_TIMEOUT_S
             )
         except grpc.aio.AioRpcError:
             return None
-    return found if found.topics and found.topics[0].partitions else None
+    return metadata if metadata.topics and metadata.topics[0].partitions else None

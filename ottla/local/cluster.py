@@ -26,16 +26,17 @@ POLL_S = 0.05
 # Generous, because a busy machine may need it; a node that ends is detected at once.
 UP_TIMEOUT_S = 150.0
 STOP_TIMEOUT_S = 60.0
-ASK_TIMEOUT_S = 1.0
+REQUEST_TIMEOUT_S = 1.0
 
 
 class NodeStatus(NamedTuple):
-    """A line of `ottla local status`. role: leader or follower of the metadata quorum, or unknown."""
+    """A line of `ottla local status`."""
 
     node_id: int
     pid: int | None
     state: str
     role: str
+    """The node's role in the metadata quorum: leader, follower or unknown."""
     grpc: str
     kafka: str
     http: str
@@ -109,7 +110,7 @@ class LocalCluster:
             for node in started:
                 processes.start(node)
         except KeyboardInterrupt:
-            self._end(started)
+            self._stop_nodes(started)
             raise
         return started
 
@@ -123,7 +124,7 @@ class LocalCluster:
         try:
             await self.wait_serving([node.node_id for node in self.nodes], timeout_s)
         except asyncio.CancelledError:
-            self._end(started)
+            self._stop_nodes(started)
             raise
 
     async def enable_backup(self) -> str:
@@ -142,9 +143,9 @@ class LocalCluster:
     def kill(self, node_id: int) -> int:
         """Kill a node with SIGKILL."""
         node = self.node(node_id)
-        number = processes.send(node, signal.SIGKILL)
+        pid = processes.send(node, signal.SIGKILL)
         processes.wait_gone(node, STOP_TIMEOUT_S)
-        return number
+        return pid
 
     def pause(self, node_id: int) -> int:
         """Pause a node with SIGSTOP."""
@@ -163,15 +164,15 @@ class LocalCluster:
         node = self.node(node_id)
         if processes.state(node) is ProcessState.PAUSED:
             processes.send(node, signal.SIGCONT)
-        number = processes.send(node, signal.SIGTERM)
+        pid = processes.send(node, signal.SIGTERM)
         self._await_end(node)
-        return number
+        return pid
 
     def down(self) -> list[int]:
         """Stop all nodes, and return the ids of those that were running. Paused nodes are resumed first."""
-        return self._end(self.nodes)
+        return self._stop_nodes(self.nodes)
 
-    def _end(self, nodes: Sequence[LocalNode]) -> list[int]:
+    def _stop_nodes(self, nodes: Sequence[LocalNode]) -> list[int]:
         running = [node for node in nodes if processes.state(node) is not ProcessState.STOPPED]
         for node in running:
             if processes.state(node) is ProcessState.PAUSED:
@@ -199,9 +200,9 @@ class LocalCluster:
             async with asyncio.timeout(timeout_s):
                 await asyncio.gather(*(wait(node) for node in tuple(waiting.values())))
         except TimeoutError:
-            said = "\n".join(f"the end of {node.log}:\n{processes.last_lines(node, 2)}" for node in waiting.values())
+            logs = "\n".join(f"the end of {node.log}:\n{processes.last_lines(node, 2)}" for node in waiting.values())
             raise LocalClusterError(
-                f"node {', '.join(map(str, waiting))} does not serve after {timeout_s:g} s; {said}"
+                f"node {', '.join(map(str, waiting))} does not serve after {timeout_s:g} s; {logs}"
             ) from None
 
     async def _wait_serving(self, node: LocalNode) -> None:
@@ -223,7 +224,14 @@ class LocalCluster:
         state = processes.state(node)
         role = await _role(node, self.admin_channel(node)) if state is ProcessState.RUNNING else "unknown"
         return NodeStatus(
-            node.node_id, processes.pid(node), state.value, role, node.grpc, node.kafka, node.http, str(node.config)
+            node_id=node.node_id,
+            pid=processes.pid(node),
+            state=state.value,
+            role=role,
+            grpc=node.grpc,
+            kafka=node.kafka,
+            http=node.http,
+            config=str(node.config),
         )
 
 
@@ -239,17 +247,17 @@ async def _serves(node: LocalNode) -> bool:
     async with _channel(node) as channel:
         try:
             stub: Any = health_pb2_grpc.HealthStub(channel)
-            answer = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=ASK_TIMEOUT_S)
+            response = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=REQUEST_TIMEOUT_S)
         except grpc.aio.AioRpcError:
             return False
-    return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
+    return bool(response.status == health_pb2.HealthCheckResponse.SERVING)
 
 
 async def _role(node: LocalNode, channel: grpc.aio.Channel) -> str:
     async with channel:
         try:
             cluster = await admin_pb2_grpc.AdminServiceStub(channel).DescribeCluster(
-                admin_pb2.DescribeClusterRequest(), timeout=ASK_TIMEOUT_S
+                admin_pb2.DescribeClusterRequest(), timeout=REQUEST_TIMEOUT_S
             )
         except grpc.aio.AioRpcError:
             return "unknown"

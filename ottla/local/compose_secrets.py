@@ -29,7 +29,7 @@ NODE_IDS = range(1, 6)
 FIRST_NODES = NODE_IDS[:3]
 GRPC_PORTS, KAFKA_PORTS, HTTP_PORTS = 19090, 19290, 19390
 """The host reaches a node at these ports plus its id."""
-INSIDE = ",".join(f"node{each}:9090" for each in FIRST_NODES)
+INTERNAL_BOOTSTRAP = ",".join(f"node{node_id}:9090" for node_id in FIRST_NODES)
 ALIAS = "ottla"
 """The name of all nodes in the compose network."""
 PROMETHEUS = "prometheus"
@@ -67,14 +67,14 @@ class ComposeSecrets:
         done = self._files.folder / f"{PROMETHEUS}.created"
         if done.exists():
             return
-        async with Admin(ClientConfig(self._files.admin_login(INSIDE, "").sdk_settings())) as admin:
+        async with Admin(ClientConfig(self._files.admin_login(INTERNAL_BOOTSTRAP, "").sdk_settings())) as admin:
             await admin.set_password(PROMETHEUS, _text(self._prometheus_password))
             principal = f"User:{PROMETHEUS}"
             await admin.create_acls(allowing_acls(principal, ["describe"], ACL_RESOURCE_TYPE_CLUSTER, CLUSTER_NAME))
         done.touch()
 
     def _node_files(self, node_id: int) -> dict[str, str]:
-        login = self._files.admin_login(INSIDE, "")._replace(ca=Path("ca.pem"))
+        login = self._files.admin_login(INTERNAL_BOOTSTRAP, "")._replace(ca=Path("ca.pem"))
         return {
             "ca.pem": _text(self._certs.ca),
             "peer-ca.pem": _text(self._certs.peer_ca),
@@ -91,11 +91,11 @@ class ComposeSecrets:
         texts = {"ca.pem": _text(self._files.ca)}
         if not (written.exists() and (folder / self._files.admin_file.name).exists()):
             grpc, kafka = (
-                ",".join(f"{host}:{first + each}" for each in FIRST_NODES) for first in (GRPC_PORTS, KAFKA_PORTS)
+                ",".join(f"{host}:{first + node_id}" for node_id in FIRST_NODES) for first in (GRPC_PORTS, KAFKA_PORTS)
             )
             login = self._files.admin_login(grpc, kafka)
             login._replace(ca=on_host / "ca.pem").write_client_files(self._files.clients)
-            texts |= {each.name: _text(each) for each in self._files.clients.iterdir()}
+            texts |= {path.name: _text(path) for path in self._files.clients.iterdir()}
             # Only in this file does a path start at the file's own folder.
             texts[self._files.admin_file.name] = toml_text(login._replace(ca=Path("ca.pem")).sdk_settings())
         _deliver(folder, texts, (owner.st_uid, owner.st_gid))

@@ -39,13 +39,13 @@ def fork_node(config: Path, log: Path, extra: Sequence[str]) -> int:
         # Garbage collection writes to objects, and pages that are written to are no longer shared.
         gc.freeze()
         try:
-            number = os.fork()
-            if number == 0:
+            pid = os.fork()
+            if pid == 0:
                 _become_node(config, output.fileno(), extra, before)
         finally:
             gc.unfreeze()
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
-    return number
+    return pid
 
 
 def _become_node(config: Path, output: int, extra: Sequence[str], signals: set[int | signal.Signals]) -> NoReturn:
@@ -74,17 +74,17 @@ def _replace_files(output: int) -> None:
     nothing = os.open(os.devnull, os.O_RDWR)
     os.dup2(output, 1)
     os.dup2(output, 2)
-    for number in map(int, os.listdir("/proc/self/fd")):
-        if number not in (1, 2, nothing):
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        if descriptor not in (1, 2, nothing):
             try:
-                os.dup2(nothing, number, inheritable=False)
+                os.dup2(nothing, descriptor, inheritable=False)
             except OSError:
                 # The descriptor of the directory listing itself.
                 continue
     sys.stdout, sys.stderr = map(_text, (1, 2))
 
 
-def _text(number: int) -> io.TextIOWrapper:
+def _text(descriptor: int) -> io.TextIOWrapper:
     """Open a file descriptor for line-buffered text."""
-    raw = io.FileIO(number, "w", closefd=False)
+    raw = io.FileIO(descriptor, "w", closefd=False)
     return io.TextIOWrapper(io.BufferedWriter(raw), encoding="utf-8", errors="backslashreplace", line_buffering=True)

@@ -108,16 +108,16 @@ class LocalNode(msgspec.Struct, frozen=True):
 
 def find_nodes(folder: Path) -> list[LocalNode]:
     """Return the nodes of a cluster by id. Raises LocalClusterError if there are none."""
-    found = [
+    nodes = [
         LocalNode(int(match.group(1)), folder)
         for path in sorted(folder.glob("node*.toml"))
         if (match := re.fullmatch(r"node(\d+)\.toml", path.name))
     ]
-    if not found:
+    if not nodes:
         raise LocalClusterError(
             f"there is no cluster in {folder}: create one with `ottla local up`, or select its directory with --dir"
         )
-    return sorted(found, key=lambda node: node.node_id)
+    return sorted(nodes, key=lambda node: node.node_id)
 
 
 def write_configs(
@@ -134,28 +134,30 @@ def write_configs(
         raise LocalClusterError(
             f"there is a cluster in {folder} already: `ottla local up --dir {folder}` starts it, or delete it"
         )
-    made = [LocalNode(node, folder.absolute()) for node in range(1, nodes + 1)]
+    new_nodes = [LocalNode(node, folder.absolute()) for node in range(1, nodes + 1)]
     security = SecurityFiles(folder)
     contents = []
-    for node in made:
+    for node in new_nodes:
         # Users copy the files of a secure cluster to their own machines, where nobody must be able to kill nodes.
         preset = security.node_settings(node.node_id, LISTENERS) if secure else {"lab.enable": True}
         contents.append(_values(node, base_port, nodes, {**preset, **settings}))
     # Check the settings before the directory is created.
     load(None, {}, (f"{key}={value}" for key, value in contents[0].items()))
     if secure:
-        security.create_secrets(node.node_id for node in made)
-        for node in made:
+        security.create_secrets(node.node_id for node in new_nodes)
+        for node in new_nodes:
             # The folder may have existed and be public. The data includes records and SCRAM credentials.
             (node.folder / f"node{node.node_id}").mkdir(mode=0o700, exist_ok=True)
     folder.mkdir(parents=True, exist_ok=True)
-    for node, values in zip(made, contents, strict=True):
+    for node, values in zip(new_nodes, contents, strict=True):
         lines = [f"{json.dumps(key)} = {json.dumps(value)}" for key, value in values.items()]
         node.config.write_text("\n".join(lines) + "\n", encoding="utf-8")
     if secure:
-        login = security.admin_login(",".join(node.grpc for node in made), ",".join(node.kafka for node in made))
+        login = security.admin_login(
+            ",".join(node.grpc for node in new_nodes), ",".join(node.kafka for node in new_nodes)
+        )
         login.write_client_files(security.clients)
-    return made
+    return new_nodes
 
 
 def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, object]) -> dict[str, Any]:

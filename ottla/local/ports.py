@@ -33,20 +33,20 @@ class _Claims:
                 f"{path}, which reserves ports, cannot be opened: {error.strerror}; set TMPDIR to a directory that "
                 "this user can write to"
             ) from None
-        self._ours: set[int] = set()
+        self._reserved: set[int] = set()
 
-    def take(self, ports: Sequence[int]) -> bool:
+    def reserve(self, ports: Sequence[int]) -> bool:
         """Reserve all ports or none."""
-        if not self._ours.isdisjoint(ports):
+        if not self._reserved.isdisjoint(ports):
             return False
         for number, port in enumerate(ports):
             try:
                 fcntl.lockf(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
             except OSError:
-                for each in ports[:number]:
-                    fcntl.lockf(self._file, fcntl.LOCK_UN, 1, each)
+                for locked in ports[:number]:
+                    fcntl.lockf(self._file, fcntl.LOCK_UN, 1, locked)
                 return False
-        self._ours.update(ports)
+        self._reserved.update(ports)
         return True
 
 
@@ -59,12 +59,12 @@ def free_base_port(nodes: int, rng: random.Random) -> int:
     """Return a base port for which all ports are free, and reserve them. Raises LocalClusterError."""
     for _ in range(TRIES):
         base = rng.randrange(LOWEST, HIGHEST, 10)
-        wanted = [
+        ports = [
             base + offset + node
             for offset in (0, PEER_OFFSET, KAFKA_OFFSET, HTTP_OFFSET)
             for node in range(1, nodes + 1)
         ]
-        if all(_is_free(port) for port in wanted) and _claims().take(wanted):
+        if all(_is_free(port) for port in ports) and _claims().reserve(ports):
             return base
     raise LocalClusterError(f"no free ports for {nodes} nodes between {LOWEST} and {HIGHEST}; pass --base-port")
 

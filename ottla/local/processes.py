@@ -39,18 +39,18 @@ def start(node: LocalNode, settings: Sequence[str] = ()) -> int:
         raise LocalClusterError(f"node {node.node_id} is already running (process {pid(node)})")
     settings = [*node.identity_overrides(), *settings]
     if can_fork():
-        number = fork_node(node.config, node.log, settings)
-        _children[number] = partial(os.waitpid, number, os.WNOHANG)
+        process_id = fork_node(node.config, node.log, settings)
+        _children[process_id] = partial(os.waitpid, process_id, os.WNOHANG)
     else:
-        number = _spawn(node, settings)
-    write_pid_file(node.pid_file, number)
-    return number
+        process_id = _spawn(node, settings)
+    write_pid_file(node.pid_file, process_id)
+    return process_id
 
 
 def _spawn(node: LocalNode, settings: Sequence[str]) -> int:
     arguments = [sys.executable, "-m", "ottla", "server", "--config", str(node.config)]
-    for each in settings:
-        arguments += ["--set", each]
+    for setting in settings:
+        arguments += ["--set", setting]
     with node.log.open("ab") as log:
         process = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
     _children[process.pid] = process.poll
@@ -59,32 +59,32 @@ def _spawn(node: LocalNode, settings: Sequence[str]) -> int:
 
 def pid(node: LocalNode) -> int | None:
     """Return the id of a node's running process, if any."""
-    if (found := read_pid_file(node.pid_file)) is None:
+    if (recorded := read_pid_file(node.pid_file)) is None:
         return None
-    number, stamp = found
-    alive = start_stamp(number) == stamp and not has_ended(number)
-    if not alive and (ask := _children.pop(number, None)):
-        ask()
-    return number if alive else None
+    process_id, stamp = recorded
+    alive = start_stamp(process_id) == stamp and not has_ended(process_id)
+    if not alive and (reap := _children.pop(process_id, None)):
+        reap()
+    return process_id if alive else None
 
 
 def state(node: LocalNode) -> ProcessState:
     """Return the state of a node's process."""
-    number = pid(node)
-    if number is None:
+    process_id = pid(node)
+    if process_id is None:
         return ProcessState.STOPPED
-    return ProcessState.PAUSED if _is_paused(number) else ProcessState.RUNNING
+    return ProcessState.PAUSED if _is_paused(process_id) else ProcessState.RUNNING
 
 
-def send(node: LocalNode, what: signal.Signals) -> int:
+def send(node: LocalNode, signal_number: signal.Signals) -> int:
     """Send a signal, and return the process id. Raises LocalClusterError if there is no process."""
-    number = pid(node)
-    if number is None:
+    process_id = pid(node)
+    if process_id is None:
         raise LocalClusterError(
             f"node {node.node_id} is not running; `ottla local start {node.node_id} --dir {node.folder}` starts it"
         )
-    os.kill(number, what)
-    return number
+    os.kill(process_id, signal_number)
+    return process_id
 
 
 def wait_gone(node: LocalNode, timeout_s: float) -> bool:
@@ -105,12 +105,12 @@ def last_lines(node: LocalNode, count: int = 5) -> str:
         return ""
 
 
-def has_ended(number: int) -> bool:
+def has_ended(process_id: int) -> bool:
     """Return whether a process has ended completely. While its first thread is a zombie, others may still hold its
     files and the lock of its directory.
     """
     try:
-        process = psutil.Process(number)
+        process = psutil.Process(process_id)
         status = process.status()
         return status == psutil.STATUS_DEAD or (status == psutil.STATUS_ZOMBIE and process.num_threads() <= 1)
     except (psutil.NoSuchProcess, psutil.AccessDenied):
@@ -118,8 +118,8 @@ def has_ended(number: int) -> bool:
         return True
 
 
-def _is_paused(number: int) -> bool:
+def _is_paused(process_id: int) -> bool:
     try:
-        return psutil.Process(number).status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+        return psutil.Process(process_id).status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
     except psutil.NoSuchProcess:
         return False

@@ -39,7 +39,7 @@ class SecurityFiles:
         certs = CertificateFolder(self.certs)
         certs.create_authorities()
         for node_id in node_ids:
-            certs.create_node(node_id, [each.replace("{node}", str(node_id)) for each in hosts])
+            certs.create_node(node_id, [host.replace("{node}", str(node_id)) for host in hosts])
         if not self.password_file.exists():
             write_private(self.password_file, random_password().reveal())
 
