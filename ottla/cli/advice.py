@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-GROWN = 3
+REPLICATED_HOSTS_MIN = 3
 """With this many hosts, topics can have three replicas, and one host may fail."""
 
 
@@ -14,11 +14,11 @@ def growth_advice(alive: int, configs: Mapping[str, str], replicas: Iterable[int
     """
     factor = int(configs["default.replication.factor"])
     advice = []
-    if factor == 1 and alive >= GROWN:
-        factor = GROWN
+    if factor == 1 and alive >= REPLICATED_HOSTS_MIN:
+        factor = REPLICATED_HOSTS_MIN
         advice.append(
             f"New topics get only one replica: `ottla cluster configs --set "
-            f"default.replication.factor={GROWN} --set min.insync.replicas=2`"
+            f"default.replication.factor={REPLICATED_HOSTS_MIN} --set min.insync.replicas=2`"
         )
     fewer = sum(count < factor for count in replicas)
     if fewer and alive >= factor:

@@ -52,7 +52,7 @@ def produce(
     from ottla.bench.throughput import produce
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
-        found = await produce(
+        throughput = await produce(
             bootstrap,
             name,
             records=records,
@@ -61,7 +61,7 @@ def produce(
             linger_ms=linger_ms,
             progress=progress,
         )
-        return found.facts()
+        return throughput.facts()
 
     _measure(bootstrap, topic, partitions, replication_factor, records, work, json)
 
@@ -106,12 +106,12 @@ def latency(
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
         measure = latency.sdk if sdk else latency.unary
-        found = await measure(bootstrap, name, rate=rate, seconds=seconds, size=size, progress=progress)
+        latencies = await measure(bootstrap, name, rate=rate, seconds=seconds, size=size, progress=progress)
         return {
             "records": int(rate * seconds),
             "rate_per_s": rate,
-            **{f"p{each:g}_ms": found.ms(each) for each in (50, 90, 99, 99.9)},
-            "max_ms": found.ms(100),
+            **{f"p{percentile:g}_ms": latencies.ms(percentile) for percentile in (50, 90, 99, 99.9)},
+            "max_ms": latencies.ms(100),
         }
 
     _measure(bootstrap, topic, 1, replication_factor, int(rate * seconds), work, json)
@@ -137,8 +137,8 @@ def failover(
     cluster = common.guarded(lambda: LocalCluster(directory))
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
-        found = await failover(cluster, name, how=how.value, rounds=rounds, rate=rate, progress=progress)
-        return found.facts()
+        figures = await failover(cluster, name, how=how.value, rounds=rounds, rate=rate, progress=progress)
+        return figures.facts()
 
     facts = _measure(cluster.admin_access(), "", 1, 3, rounds, work, json)
     if facts["lost"] or facts["duplicates"] or facts["out_of_order"]:
@@ -164,8 +164,8 @@ def _measure(
                 await admin.create_topic(name, partitions=partitions, replication_factor=replication_factor)
             try:
                 with common.progress_bar("measuring", total) as progress:
-                    found: Mapping[str, Any] = await work(name, progress)
-                    return found
+                    figures: Mapping[str, Any] = await work(name, progress)
+                    return figures
             finally:
                 if not topic:
                     await admin.delete_topic(name)

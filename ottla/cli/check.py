@@ -44,20 +44,21 @@ def check(
         verdict = f"must not stop yet: {obstacle}" if obstacle else "can stop"
         common.report(json, {"ok": not obstacle, "obstacle": obstacle}, f"node {safe_to_stop} {verdict}")
         raise typer.Exit(1 if obstacle else 0)
-    found = common.ask(check_cluster(bootstrap, wait_s, nodes))
+    health = common.ask(check_cluster(bootstrap, wait_s, nodes))
     if json:
-        common.print_json({"ok": not found.problems, **found._asdict()})
-    elif not found.problems:
-        verdict = "healthy, but see the warning" if found.warnings else "healthy"
+        common.print_json({"ok": not health.problems, **health._asdict()})
+    elif not health.problems:
+        verdict = "healthy, but see the warning" if health.warnings else "healthy"
         echo(
-            f"{verdict}: nodes that serve: {found.nodes}, partitions in sync: {found.partitions}, a record written "
-            f"and read back in {found.round_trip_s * 1000:.0f} ms"
+            f"{verdict}: nodes that serve: {health.nodes}, partitions in sync: {health.partitions}, a record written "
+            f"and read back in {health.round_trip_s * 1000:.0f} ms"
         )
     else:
-        echo(f"ottla: not healthy: {'; '.join(found.problems)}", err=True)
-    for warning in () if json else found.warnings:
-        echo(f"ottla: {warning}", err=True)
-    if found.problems:
+        echo(f"ottla: not healthy: {'; '.join(health.problems)}", err=True)
+    if not json:
+        for warning in health.warnings:
+            echo(f"ottla: {warning}", err=True)
+    if health.problems:
         raise typer.Exit(1)
 
 

@@ -31,49 +31,49 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
         from ottla.client.admin import Admin
 
         async with Admin(bootstrap) as admin:
-            found = await admin.describe_cluster()
-            return found, await _advice(admin, found)
+            cluster = await admin.describe_cluster()
+            return cluster, await _advice(admin, cluster)
 
-    found, advice = common.ask(work())
+    cluster, advice = common.ask(work())
     brokers = [
         {
-            "node_id": each.node_id,
-            "address": f"{each.host}:{each.port}",
-            "host": each.broker_host,
-            "rack": each.rack,
-            "state": _state(each),
-            "broker_epoch": each.broker_epoch,
-            "clock_off_ms": each.clock_off_ms,
-            "disk_full": each.disk_full,
-            "degradations": [fault.description for fault in each.degradations],
-            "version": each.version,
-            "max_metadata_level": each.max_metadata_level,
+            "node_id": broker.node_id,
+            "address": f"{broker.host}:{broker.port}",
+            "host": broker.broker_host,
+            "rack": broker.rack,
+            "state": _state(broker),
+            "broker_epoch": broker.broker_epoch,
+            "clock_off_ms": broker.clock_off_ms,
+            "disk_full": broker.disk_full,
+            "degradations": [fault.description for fault in broker.degradations],
+            "version": broker.version,
+            "max_metadata_level": broker.max_metadata_level,
         }
-        for each in found.brokers
+        for broker in cluster.brokers
     ]
     if json:
         common.print_json(
             {
-                "cluster_id": found.cluster_id,
-                "controller_id": found.controller_id,
-                "metadata_level": found.metadata_level,
-                "unclean_leader_elections": found.unclean_leader_elections,
-                "stale": found.stale,
+                "cluster_id": cluster.cluster_id,
+                "controller_id": cluster.controller_id,
+                "metadata_level": cluster.metadata_level,
+                "unclean_leader_elections": cluster.unclean_leader_elections,
+                "stale": cluster.stale,
                 "brokers": brokers,
                 "advice": advice,
             }
         )
         return
-    _print_cluster(found, brokers)
-    for each in advice:
-        echo(each, err=True)
+    _print_cluster(cluster, brokers)
+    for recommendation in advice:
+        echo(recommendation, err=True)
 
 
-def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
-    controller = found.controller_id if found.controller_id >= 0 else "none"
+def _print_cluster(cluster: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
+    controller = cluster.controller_id if cluster.controller_id >= 0 else "none"
     echo(
-        f"cluster {found.cluster_id}  controller {controller}  metadata level {found.metadata_level}  "
-        f"unclean elections {found.unclean_leader_elections}"
+        f"cluster {cluster.cluster_id}  controller {controller}  metadata level {cluster.metadata_level}  "
+        f"unclean elections {cluster.unclean_leader_elections}"
     )
     columns = {
         "NODE": "node_id",
@@ -92,39 +92,41 @@ def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
             for broker in sorted(brokers, key=lambda broker: broker["host"])
         ],
     )
-    for each in brokers:
-        if each["clock_off_ms"]:
-            echo(_wrong_clock(each["node_id"], each["clock_off_ms"]), err=True)
-    if found.controller_id < 0:
+    for broker in brokers:
+        if broker["clock_off_ms"]:
+            echo(_wrong_clock(broker["node_id"], broker["clock_off_ms"]), err=True)
+    if cluster.controller_id < 0:
         echo(
-            f"No controller: too few voters are up. These are the last states known to node {found.node_id}.", err=True
+            f"No controller: too few voters are up. These are the last states known to node {cluster.node_id}.",
+            err=True,
         )
-    elif found.stale:
+    elif cluster.stale:
         echo(
-            f"Only node {found.node_id} responds, and it cannot reach the controller. These are the last known states.",
+            f"Only node {cluster.node_id} responds, and it cannot reach the controller. "
+            "These are the last known states.",
             err=True,
         )
 
 
-async def _advice(admin: "Admin", found: Any) -> list[str]:
+async def _advice(admin: "Admin", cluster: Any) -> list[str]:
     """Return no recommendations if the cluster has other problems or does not respond in time."""
     from ottla.cli.advice import growth_advice, host_advice, level_advice
     from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
     from ottla.v1 import admin_pb2
 
-    if found.controller_id < 0 or found.stale:
+    if cluster.controller_id < 0 or cluster.stale:
         return []
     all_brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
     try:
         async with asyncio.timeout(ADVICE_S):
-            configs = {each.name: each.value for each in await admin.configs(all_brokers)}
+            configs = {entry.name: entry.value for entry in await admin.configs(all_brokers)}
             topics = await admin.topics()
     except (TimeoutError, OttlaError):
         return []
-    brokers, hosts, partitions = found.brokers, hosts_of(found.brokers), placed_partitions(topics)
+    brokers, hosts, partitions = cluster.brokers, hosts_of(cluster.brokers), placed_partitions(topics)
     alive = hosts.count(broker.node_id for broker in brokers if not broker.fenced)
     return [
-        *level_advice(found.metadata_level, [broker.max_metadata_level for broker in brokers]),
+        *level_advice(cluster.metadata_level, [broker.max_metadata_level for broker in brokers]),
         *growth_advice(alive, configs, [len(partition.replicas) for partition in partitions]),
         *host_advice(len(brokers), hosts.count(broker.node_id for broker in brokers), configs),
         *shared_host_warnings(brokers, partitions),
@@ -178,31 +180,31 @@ def describe_quorum(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json
         async with Admin(bootstrap) as admin:
             return await admin.describe_quorum()
 
-    found = common.ask(work())
+    quorum = common.ask(work())
     members = [
         {
-            "node_id": each.node_id,
-            "role": _role(each, found.leader_id),
-            "match_index": each.match_index,
-            "lag": each.lag,
-            "last_contact_ms": each.last_contact_ms,
-            "address": f"{each.host}:{each.port}",
+            "node_id": replica.node_id,
+            "role": _role(replica, quorum.leader_id),
+            "match_index": replica.match_index,
+            "lag": replica.lag,
+            "last_contact_ms": replica.last_contact_ms,
+            "address": f"{replica.host}:{replica.port}",
         }
-        for each in found.replicas
+        for replica in quorum.replicas
     ]
     names = ("leader_id", "term", "commit_index", "applied_index", "log_start_index", "log_end_index", "snapshot_index")
-    facts = {name: getattr(found, name) for name in names}
+    facts = {name: getattr(quorum, name) for name in names}
     if json:
         common.print_json(facts | {"replicas": members})
         return
     echo(
-        f"leader {found.leader_id if found.leader_id >= 0 else 'none'}  term {found.term}  "
-        f"committed {found.commit_index}  log {found.log_start_index} to {found.log_end_index}  "
-        f"snapshot at {found.snapshot_index}"
+        f"leader {quorum.leader_id if quorum.leader_id >= 0 else 'none'}  term {quorum.term}  "
+        f"committed {quorum.commit_index}  log {quorum.log_start_index} to {quorum.log_end_index}  "
+        f"snapshot at {quorum.snapshot_index}"
     )
     common.print_table(
         ["NODE", "ROLE", "MATCH INDEX", "LAG", "LAST CONTACT (MS)", "ADDRESS"],
-        [[None if value == -1 else value for value in each.values()] for each in members],
+        [[None if value == -1 else value for value in member.values()] for member in members],
     )
 
 

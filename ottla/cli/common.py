@@ -87,10 +87,10 @@ def guarded(work: Callable[[], T]) -> T:
     try:
         return work()
     except (BaseExceptionGroup, OttlaError, grpc.aio.AioRpcError, KeyboardInterrupt, typer.Abort, OSError) as error:
-        _end(error)
+        _exit_for(error)
 
 
-def _end(error: BaseException) -> NoReturn:
+def _exit_for(error: BaseException) -> NoReturn:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     if _is_interruption(error):
@@ -126,7 +126,7 @@ def _is_interruption(error: BaseException) -> bool:
 def report_error(error: Exception) -> int:
     """Report an unexpected error, and return the exit code."""
     try:
-        _end(error)
+        _exit_for(error)
     except typer.Exit as end:
         return end.exit_code
     except Exception as bug:  # noqa: BLE001 - the last resort
@@ -146,7 +146,7 @@ def fail(message: str) -> NoReturn:
 
 def print_json(value: Any) -> None:
     """Print structs, tuples and plain values as JSON."""
-    data = msgspec.json.encode(msgspec.to_builtins(value, enc_hook=_named))
+    data = msgspec.json.encode(msgspec.to_builtins(value, enc_hook=_refuse_encoding))
     sys.stdout.buffer.write(msgspec.json.format(data, indent=2) + b"\n")
     sys.stdout.buffer.flush()
 
@@ -160,16 +160,16 @@ def report(json: bool, facts: Any, *lines: str) -> None:
             echo(line)
 
 
-def _named(value: Any) -> Any:
+def _refuse_encoding(value: Any) -> Any:
     raise NotImplementedError(f"{type(value).__name__} has no JSON form")
 
 
-def _nobody_reads(self: Console) -> NoReturn:  # noqa: ARG001 - a method of rich's
+def _raise_broken_pipe(self: Console) -> NoReturn:  # noqa: ARG001 - a method of rich's
     raise BrokenPipeError
 
 
 # Otherwise rich, which prints tables and help texts, exits with code 1.
-Console.on_broken_pipe = _nobody_reads  # type: ignore[method-assign]
+Console.on_broken_pipe = _raise_broken_pipe  # type: ignore[method-assign]
 
 
 def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
@@ -241,13 +241,13 @@ def report_each(results: Sequence[tuple[str, str]], done: str, *, json: bool) ->
 
 def parse_assignments(option: str, assignments: Sequence[str]) -> dict[str, str]:
     """Parse `key=value` arguments. Exits with usage help if one is invalid."""
-    found = {}
+    values = {}
     for assignment in assignments:
         key, equals, value = assignment.partition("=")
         if not equals or not key:
             raise typer.BadParameter(f"{assignment!r} is not key=value", param_hint=option)
-        found[key.strip()] = value.strip()
-    return found
+        values[key.strip()] = value.strip()
+    return values
 
 
 def duration_s(text: str) -> float:

@@ -16,7 +16,7 @@ def topic_names(context: typer.Context, incomplete: str) -> list[str]:
     """Return all topic names, or none if no cluster responds in time."""
 
     async def names(admin: Any) -> list[str]:
-        return [each.name for each in await admin.topics()]
+        return [topic.name for topic in await admin.topics()]
 
     return _completed(context, incomplete, names)
 
@@ -25,7 +25,7 @@ def group_names(context: typer.Context, incomplete: str) -> list[str]:
     """Return all group names, or none if no cluster responds in time."""
 
     async def names(admin: Any) -> list[str]:
-        return [each.group_id for each in await admin.groups()]
+        return [group.group_id for group in await admin.groups()]
 
     return _completed(context, incomplete, names)
 

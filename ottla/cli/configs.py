@@ -61,9 +61,9 @@ def show_or_change(
                 return None
             return await admin.configs(resource)
 
-    found = common.ask(work())
-    if found is not None:
-        _print(found, json=json)
+    entries = common.ask(work())
+    if entries is not None:
+        _print(entries, json=json)
         return
     common.report(
         json,
@@ -78,8 +78,8 @@ def _print(entries: Sequence[Any], *, json: bool) -> None:
     from ottla.v1 import admin_pb2
 
     rows = [
-        (each.name, each.value, admin_pb2.ConfigSource.Name(each.source).removeprefix("CONFIG_SOURCE_").lower())
-        for each in entries
+        (entry.name, entry.value, admin_pb2.ConfigSource.Name(entry.source).removeprefix("CONFIG_SOURCE_").lower())
+        for entry in entries
     ]
     if json:
         common.print_json([{"name": key, "value": value, "source": source} for key, value, source in rows])

@@ -41,7 +41,7 @@ def elect(
 
     Exit code 1 if an election failed. An unnecessary election is not a failure.
     """
-    named = [_parse(each) for each in partition or []]
+    named = [_parse(text) for text in partition or []]
 
     async def work() -> list[dict[str, Any]]:
         from ottla.client.admin import Admin
@@ -70,22 +70,22 @@ async def _elect(
     whole = {topic for topic, number in named if number is None}
     single = [(topic, number) for topic, number in named if number is not None]
     needing = [
-        (topic.name, each.partition)
+        (topic.name, partition.partition)
         for topic in topics
-        for each in topic.partitions
-        if (each.leader_id < 0 if unclean else each.leader_id != each.replicas[0])
+        for partition in topic.partitions
+        if (partition.leader_id < 0 if unclean else partition.leader_id != partition.replicas[0])
         and (not named or topic.name in whole)
     ]
-    wanted = list(dict.fromkeys(single + needing))
-    if not wanted:
+    partitions = list(dict.fromkeys(single + needing))
+    if not partitions:
         return []
     if unclean and not yes:
-        _ask(wanted)
-    return [_row(each) for each in await admin.elect_leaders(wanted, unclean=unclean)]
+        _confirm(partitions)
+    return [_row(election) for election in await admin.elect_leaders(partitions, unclean=unclean)]
 
 
-def _ask(wanted: Sequence[tuple[str, int]]) -> None:
-    names = ", ".join(f"{topic}-{number}" for topic, number in wanted)
+def _confirm(partitions: Sequence[tuple[str, int]]) -> None:
+    names = ", ".join(f"{topic}-{number}" for topic, number in partitions)
     echo(f"Unclean election in {names}: records that only the dead replicas hold are permanently lost.", err=True)
     if not sys.stdin.isatty():
         common.fail("an unclean election needs confirmation, and standard input is not a terminal; use --yes")
@@ -93,19 +93,19 @@ def _ask(wanted: Sequence[tuple[str, int]]) -> None:
         common.fail("nothing was changed")
 
 
-def _row(found: Any) -> dict[str, Any]:
+def _row(election: Any) -> dict[str, Any]:
     from ottla.errors import ErrorCode
 
-    if found.error.code == ErrorCode.ELECTION_NOT_NEEDED:
+    if election.error.code == ErrorCode.ELECTION_NOT_NEEDED:
         result = "not needed"
     else:
-        result = "failed" if found.error.message else "elected"
+        result = "failed" if election.error.message else "elected"
     return {
-        "topic": found.topic,
-        "partition": found.partition,
-        "leader": found.leader_id if result == "elected" else None,
+        "topic": election.topic,
+        "partition": election.partition,
+        "leader": election.leader_id if result == "elected" else None,
         "result": result,
-        "error": found.error.message or None,
+        "error": election.error.message or None,
     }
 
 

@@ -17,7 +17,7 @@ Groups = Annotated[
     list[str] | None, typer.Argument(metavar="[GROUP]...", help="Or use --all-groups.", autocompletion=group_names)
 ]
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All groups.")]
-READS = "Stable"
+STABLE = "Stable"
 STATES = (*("Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"), *("Stable", "Dead"))
 TYPES = ("classic", "consumer")
 
@@ -47,30 +47,33 @@ def list_(
     async def work() -> list[Any]:
         async with Admin(bootstrap) as admin:
             groups = await admin.groups(states, types)
-            return [(each, await _retries(admin, each.group_id) if detailed else 0) for each in groups]
+            return [(listed, await _retries(admin, listed.group_id) if detailed else 0) for listed in groups]
 
-    found = common.ask(work())
+    listings = common.ask(work())
     if json:
         common.print_json(
             [
                 {
-                    "group": each.group_id,
-                    "type": each.type,
-                    "state": each.state,
-                    "protocol_type": each.protocol_type,
+                    "group": listed.group_id,
+                    "type": listed.type,
+                    "state": listed.state,
+                    "protocol_type": listed.protocol_type,
                     "retries": retries,
                 }
-                for each, retries in found
+                for listed, retries in listings
             ]
         )
     elif detailed:
         common.print_table(
             ["GROUP", "TYPE", "STATE", "PROTOCOL", "RETRIES"],
-            [(each.group_id, each.type, each.state, each.protocol_type or "-", retries) for each, retries in found],
+            [
+                (listed.group_id, listed.type, listed.state, listed.protocol_type or "-", retries)
+                for listed, retries in listings
+            ],
         )
     else:
-        for each, _ in found:
-            echo(as_line(each.group_id))
+        for listed, _ in listings:
+            echo(as_line(listed.group_id))
 
 
 async def _retries(admin: Any, group: str) -> int:
@@ -78,7 +81,9 @@ async def _retries(admin: Any, group: str) -> int:
     from ottla.retries.core import retry_summary
 
     offsets = (await admin.group_offsets(group)).values()
-    return retry_summary.total(retry_summary.read(each.metadata) for each in offsets if each is not None).waiting
+    return retry_summary.total(
+        retry_summary.read(committed.metadata) for committed in offsets if committed is not None
+    ).waiting
 
 
 @app.command()
@@ -108,32 +113,32 @@ def describe(
     from ottla.client.group_diagnosis import diagnose
     from ottla.client.group_survey import survey
 
-    need_groups(group, all_groups)
+    require_groups(group, all_groups)
     if sum((offsets, members, state)) > 1:
         raise typer.BadParameter("use only one of --offsets, --members and --state")
 
     async def work() -> list[Any]:
         async with Admin(bootstrap) as admin:
             first = [await survey(admin, name, now_ms()) for name in await names(admin, group)]
-            lagging = [each for each in first if each.lag and each.state == READS]
+            lagging = [facts for facts in first if facts.lag and facts.state == STABLE]
             if not lagging or sample_s <= 0:
-                return [(each, diagnose(each)) for each in first]
+                return [(facts, diagnose(facts)) for facts in first]
             await asyncio.sleep(sample_s)
-            found = []
-            for each in first:
-                if each not in lagging:
-                    found.append((each, diagnose(each)))
+            diagnoses = []
+            for facts in first:
+                if facts not in lagging:
+                    diagnoses.append((facts, diagnose(facts)))
                     continue
-                again = await survey(admin, each.group_id, now_ms())
-                found.append((again, diagnose(again, each)))
-            return found
+                again = await survey(admin, facts.group_id, now_ms())
+                diagnoses.append((again, diagnose(again, facts)))
+            return diagnoses
 
-    found = common.ask(work())
+    diagnoses = common.ask(work())
     if json:
-        common.print_json([as_json(facts, why) for facts, why in found])
+        common.print_json([as_json(facts, why) for facts, why in diagnoses])
         return
     part = "members" if members else "state" if state else "offsets"
-    for facts, why in found:
+    for facts, why in diagnoses:
         print_group(facts, why, part, verbose=verbose)
 
 
@@ -151,7 +156,7 @@ def delete(
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
 
-    need_groups(group, all_groups)
+    require_groups(group, all_groups)
 
     async def work() -> list[tuple[str, str]]:
         results = []
@@ -185,15 +190,16 @@ def delete_offsets(
     from ottla.client.admin import Admin
     from ottla.client.errors import ClientError
 
-    wanted = topics_wanted(topic)
+    selected = parse_topic_partitions(topic)
 
     async def work() -> list[tuple[str, str]]:
         async with Admin(bootstrap) as admin:
             known = await admin.group_offsets(group)
             partitions = [
-                each
-                for each in known
-                if each.topic in wanted and (wanted[each.topic] is None or each.partition in (wanted[each.topic] or ()))
+                partition
+                for partition in known
+                if partition.topic in selected
+                and (selected[partition.topic] is None or partition.partition in (selected[partition.topic] or ()))
             ]
             if not partitions:
                 raise ClientError(f"group {group} has no committed offsets in these partitions")
@@ -203,7 +209,7 @@ def delete_offsets(
     common.report_each(common.ask(work()), "deleted", json=json)
 
 
-def need_groups(group: Sequence[str] | None, all_groups: bool) -> None:
+def require_groups(group: Sequence[str] | None, all_groups: bool) -> None:
     """Exit with usage help unless groups are named or all are requested."""
     if bool(group) == all_groups:
         raise typer.BadParameter("name groups, or use --all-groups")
@@ -211,25 +217,25 @@ def need_groups(group: Sequence[str] | None, all_groups: bool) -> None:
 
 async def names(admin: Any, group: Sequence[str] | None) -> list[str]:
     """Return the named groups, or all."""
-    return list(group) if group else [each.group_id for each in await admin.groups()]
+    return list(group) if group else [listed.group_id for listed in await admin.groups()]
 
 
-def topics_wanted(topic: Sequence[str]) -> dict[str, list[int] | None]:
+def parse_topic_partitions(topic: Sequence[str]) -> dict[str, list[int] | None]:
     """Return topic -> partitions, None for all. Exits with usage help for invalid input."""
     from ottla.client.offset_reset import chosen
 
     try:
-        return dict(chosen(each) for each in topic)
+        return dict(chosen(text) for text in topic)
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--topic") from None
 
 
 def words_of(hint: str, text: str, known: Sequence[str]) -> list[str]:
     """Parse a comma-separated list of known words, in any case. Exits with usage help for others."""
-    words = [each.strip() for each in text.split(",") if each.strip()]
-    for each in words:
-        if each.lower() not in [one.lower() for one in known]:
-            raise typer.BadParameter(f"{each!r} is none of {', '.join(known)}", param_hint=hint)
+    words = [word.strip() for word in text.split(",") if word.strip()]
+    for word in words:
+        if word.lower() not in [known_word.lower() for known_word in known]:
+            raise typer.BadParameter(f"{word!r} is none of {', '.join(known)}", param_hint=hint)
     return words
 
 

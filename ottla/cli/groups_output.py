@@ -53,15 +53,19 @@ def _offsets(facts: GroupFacts, *, verbose: bool) -> None:
         [
             (
                 facts.group_id,
-                each.where.topic,
-                each.where.partition,
-                _known(each.committed),
-                _known(each.end),
-                each.lag,
-                *((_known(each.leader_epoch), _known(each.start), _known(each.leader)) if verbose else ()),
-                *_reader(each.member),
+                partition.where.topic,
+                partition.where.partition,
+                _known(partition.committed),
+                _known(partition.end),
+                partition.lag,
+                *(
+                    (_known(partition.leader_epoch), _known(partition.start), _known(partition.leader))
+                    if verbose
+                    else ()
+                ),
+                *_reader(partition.member),
             )
-            for each in facts.partitions
+            for partition in facts.partitions
         ],
     )
 
@@ -74,15 +78,15 @@ def _members(facts: GroupFacts, *, verbose: bool) -> None:
         [
             (
                 facts.group_id,
-                each.member_id,
-                each.instance_id or "-",
-                each.host,
-                each.client_id,
-                *((each.protocol, each.epoch) if facts.is_consumer else ()),
-                len(each.partitions),
-                *_assignments(each, facts, verbose=verbose),
+                member.member_id,
+                member.instance_id or "-",
+                member.host,
+                member.client_id,
+                *((member.protocol, member.epoch) if facts.is_consumer else ()),
+                len(member.partitions),
+                *_assignments(member, facts, verbose=verbose),
             )
-            for each in facts.members
+            for member in facts.members
         ],
     )
 
@@ -98,7 +102,7 @@ def _assignment(partitions: Sequence[TopicPartition]) -> str:
     topics: dict[str, list[str]] = {}
     for where in partitions:
         topics.setdefault(where.topic, []).append(str(where.partition))
-    return ", ".join(f"{topic}({','.join(found)})" for topic, found in topics.items()) or "-"
+    return ", ".join(f"{topic}({','.join(numbers)})" for topic, numbers in topics.items()) or "-"
 
 
 def _reader(member: MemberFacts | None) -> tuple[str, str, str]:
@@ -109,7 +113,7 @@ def _reader(member: MemberFacts | None) -> tuple[str, str, str]:
 
 def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     """Print columns without wrapping, because scripts parse them and member ids are long."""
-    lines = [list(heads), *(["-" if each is None else as_line(str(each)) for each in row] for row in rows)]
+    lines = [list(heads), *(["-" if cell is None else as_line(str(cell)) for cell in row] for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(heads))]
     for line in lines:
         cells = (cell.ljust(width) for cell, width in zip(line, widths, strict=True))
@@ -122,7 +126,7 @@ def _known(number: int) -> int | None:
 
 def as_json(facts: GroupFacts, why: list[str]) -> dict[str, Any]:
     """Return all data about a group."""
-    read = Counter(each.member.member_id for each in facts.partitions if each.member is not None)
+    read = Counter(partition.member.member_id for partition in facts.partitions if partition.member is not None)
     return {
         "group": facts.group_id,
         "state": facts.state,
@@ -138,19 +142,19 @@ def as_json(facts: GroupFacts, why: list[str]) -> dict[str, Any]:
         "why": why,
         "members": [
             {
-                "member_id": each.member_id,
-                "group_instance_id": each.instance_id or None,
-                "client_id": each.client_id,
-                "host": each.host,
-                "partitions": read[each.member_id],
-                "protocol": each.protocol,
-                "epoch": _known(each.epoch),
-                "assignment": _names(each.partitions),
-                "target": None if each.target is None else _names(each.target),
+                "member_id": member.member_id,
+                "group_instance_id": member.instance_id or None,
+                "client_id": member.client_id,
+                "host": member.host,
+                "partitions": read[member.member_id],
+                "protocol": member.protocol,
+                "epoch": _known(member.epoch),
+                "assignment": _names(member.partitions),
+                "target": None if member.target is None else _names(member.target),
             }
-            for each in facts.members
+            for member in facts.members
         ],
-        "partitions": [_partition(each) for each in facts.partitions],
+        "partitions": [_partition(partition) for partition in facts.partitions],
     }
 
 
@@ -158,16 +162,16 @@ def _names(partitions: Sequence[TopicPartition]) -> list[str]:
     return [f"{topic}-{partition}" for topic, partition in partitions]
 
 
-def _partition(each: PartitionFacts) -> dict[str, Any]:
+def _partition(partition: PartitionFacts) -> dict[str, Any]:
     return {
-        "topic": each.where.topic,
-        "partition": each.where.partition,
-        "committed": _known(each.committed),
-        "commit_timestamp_ms": _known(each.committed_ms),
-        "start": _known(each.start),
-        "end": _known(each.end),
-        "lag": each.lag,
-        "transaction": None if each.waits_for is None else each.waits_for._asdict(),
-        "leader": _known(each.leader),
-        "member_id": each.member.member_id if each.member is not None else None,
+        "topic": partition.where.topic,
+        "partition": partition.where.partition,
+        "committed": _known(partition.committed),
+        "commit_timestamp_ms": _known(partition.committed_ms),
+        "start": _known(partition.start),
+        "end": _known(partition.end),
+        "lag": partition.lag,
+        "transaction": None if partition.waits_for is None else partition.waits_for._asdict(),
+        "leader": _known(partition.leader),
+        "member_id": partition.member.member_id if partition.member is not None else None,
     }

@@ -45,12 +45,12 @@ async def _status(bootstrap: str) -> str:
         async with BROKERS.open(address, config) as channel:
             stub: Any = health_pb2_grpc.HealthStub(channel)
             try:
-                found = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=3)
+                response = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=3)
             except grpc.aio.AioRpcError as error:
                 problem = ""
                 if MAYBE_TLS.search(error.details() or ""):
                     problem = await grpc_tls_problem(address, config.credentials() if config else None)
                 silent.append(problem or f"{address}: {plain_reason(error)}")
             else:
-                return str(health_pb2.HealthCheckResponse.ServingStatus.Name(found.status))
+                return str(health_pb2.HealthCheckResponse.ServingStatus.Name(response.status))
     raise NoBrokerError(f"{'; '.join(silent)}; --address selects another gRPC address")

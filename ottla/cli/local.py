@@ -101,7 +101,7 @@ def up(
         _cluster_json(cluster) | ({"backup": url} if backup else {}),
         f"{len(cluster.nodes)} nodes serve; --bootstrap {cluster.bootstrap}\n"
         f"Kafka clients: {','.join(node.kafka for node in cluster.nodes)}",
-        *_watched(cluster),
+        *_http_lines(cluster),
         *([f"Backup: {url}"] if backup else []),
         *_logins(cluster),
     )
@@ -218,11 +218,11 @@ def _cluster_json(cluster: "LocalCluster") -> dict[str, Any]:
     }
 
 
-def _watched(cluster: "LocalCluster") -> list[str]:
+def _http_lines(cluster: "LocalCluster") -> list[str]:
     """Return the nodes' HTTP addresses. A node's file may set listeners without HTTP."""
-    found = [node for node in cluster.nodes if node.http]
-    lines = [f"Health: {','.join(node.http_url for node in found)} (/readyz)"] if found else []
-    consoles = [node.http_url for node in found if str(node.settings().get("console.enable")).lower() != "false"]
+    nodes = [node for node in cluster.nodes if node.http]
+    lines = [f"Health: {','.join(node.http_url for node in nodes)} (/readyz)"] if nodes else []
+    consoles = [node.http_url for node in nodes if str(node.settings().get("console.enable")).lower() != "false"]
     login = f" (user admin, password in {cluster.security.password_file})" if cluster.is_secure else ""
     return lines + [f"Console: {url}{login}" for url in consoles[:1]]
 

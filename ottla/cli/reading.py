@@ -47,7 +47,7 @@ async def read_with_group(
     bootstrap: str,
     topic: str,
     group: str,
-    wanted: Filter,
+    matches: Filter,
     max_messages: int | None,
     *,
     isolation_level: IsolationLevel,
@@ -66,7 +66,7 @@ async def read_with_group(
         while left != 0:
             # One at a time, so that only records that were shown are committed.
             for record in await poll_readable(consumer, FOREVER_S, 1):
-                if wanted(record):
+                if matches(record):
                     show(record)
                     left = None if left is None else left - 1
 
@@ -77,7 +77,7 @@ async def read(
     *,
     partitions: Sequence[int] | None,
     start: Start,
-    wanted: Filter,
+    matches: Filter,
     max_messages: int | None,
     exit_at_end: bool,
     isolation_level: IsolationLevel,
@@ -89,19 +89,19 @@ async def read(
     ) as consumer:
         where = await _chosen(consumer, topic, partitions)
         ends = {
-            each: found.offset
-            for each, found in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.LATEST))).items()
+            partition: listed.offset
+            for partition, listed in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.LATEST))).items()
         }
         begins = await _start_offsets(consumer, where, start, ends)
         consumer.assign(where)
-        for each, offset in begins.items():
-            consumer.seek(each, offset)
+        for partition, offset in begins.items():
+            consumer.seek(partition, offset)
         left = max_messages
         while left is None or left > 0:
             if exit_at_end and _at_end(consumer, begins, ends):
                 return
             for record in await poll_readable(consumer, POLL_S, 500 if left is None else min(500, left)):
-                if wanted(record) and left != 0:
+                if matches(record) and left != 0:
                     show(record)
                     left = None if left is None else left - 1
 
@@ -122,24 +122,28 @@ async def _start_offsets(
     if start == "latest":
         return dict(ends)
     earliest = {
-        each: found.offset
-        for each, found in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.EARLIEST))).items()
+        partition: listed.offset
+        for partition, listed in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.EARLIEST))).items()
     }
     if start == "earliest":
         return earliest
     if isinstance(start, tuple):
-        found = await consumer.offsets({each: int(start[1]) for each in where})
-        return {each: found[each].offset if found[each].offset >= 0 else ends[each] for each in where}
+        at_time = await consumer.offsets({partition: int(start[1]) for partition in where})
+        return {
+            partition: at_time[partition].offset if at_time[partition].offset >= 0 else ends[partition]
+            for partition in where
+        }
     if start < 0:
-        return {each: max(earliest[each], ends[each] + start) for each in where}
-    for each in where:
-        if not earliest[each] <= start <= ends[each]:
+        return {partition: max(earliest[partition], ends[partition] + start) for partition in where}
+    for partition in where:
+        if not earliest[partition] <= start <= ends[partition]:
             raise ClientError(
-                f"offset {start} of {each.topic}-{each.partition} is outside {earliest[each]} (earliest) to "
-                f"{ends[each]} (latest)"
+                f"offset {start} of {partition.topic}-{partition.partition} is outside "
+                f"{earliest[partition]} (earliest) to "
+                f"{ends[partition]} (latest)"
             )
-    return {each: int(start) for each in where}
+    return {partition: int(start) for partition in where}
 
 
 def _at_end(consumer: Consumer, begins: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]) -> bool:
-    return all((consumer.position(each) or begins[each]) >= end for each, end in ends.items())
+    return all((consumer.position(partition) or begins[partition]) >= end for partition, end in ends.items())

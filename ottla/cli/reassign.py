@@ -56,7 +56,7 @@ def reassign(
 
     `ottla topics reassignments` shows the progress. Exit code 1 if a move was rejected.
     """
-    moves = _by_hand(topic, partition, replicas, cancel=cancel)
+    moves = _explicit_move(topic, partition, replicas, cancel=cancel)
     if (moves is not None) + bool(move_off) + (replication_factor is not None) != 1:
         raise typer.BadParameter(
             "use TOPIC, --partition and one of --replicas and --cancel; or --move-off NODE; or --replication-factor "
@@ -69,8 +69,8 @@ def reassign(
 
         async with Admin(bootstrap) as admin:
             planned = moves is None
-            wanted = await plan_moves(admin, topic, move_off or [], replication_factor) if planned else moves
-            rows = await start_moves(admin, wanted or {})
+            to_start = await plan_moves(admin, topic, move_off or [], replication_factor) if planned else moves
+            rows = await start_moves(admin, to_start or {})
             if wait:
                 await wait_for_moves(admin, await _awaited(admin, rows, topic, planned=planned))
             return rows
@@ -81,7 +81,7 @@ def reassign(
         raise typer.Exit(1)
 
 
-def _by_hand(topic: str, partition: int | None, replicas: str, *, cancel: bool) -> Moves | None:
+def _explicit_move(topic: str, partition: int | None, replicas: str, *, cancel: bool) -> Moves | None:
     """Return the move that the options describe, or None."""
     if partition is None and not replicas and not cancel:
         return None
@@ -92,15 +92,15 @@ def _by_hand(topic: str, partition: int | None, replicas: str, *, cancel: bool) 
 
 async def start_moves(admin: "Admin", moves: Moves) -> list[dict[str, Any]]:
     """Start moves. Returns a row for each, with the reason if it was rejected."""
-    answers = await admin.reassign_many(moves) if moves else []
+    responses = await admin.reassign_many(moves) if moves else []
     return [
         {
-            "topic": each.topic,
-            "partition": each.partition,
-            "replicas": moves[each.topic, each.partition],
-            "error": each.error.message or None,
+            "topic": response.topic,
+            "partition": response.partition,
+            "replicas": moves[response.topic, response.partition],
+            "error": response.error.message or None,
         }
-        for each in answers
+        for response in responses
     ]
 
 
@@ -170,15 +170,15 @@ async def ongoing_moves(admin: "Admin") -> list[dict[str, Any]]:
     return [
         {
             "topic": topic.name,
-            "partition": each.partition,
-            "replicas": list(each.replicas),
-            "adding": list(each.adding_replicas),
-            "removing": list(each.removing_replicas),
-            "caught_up": [broker for broker in each.adding_replicas if broker in each.isr],
+            "partition": partition.partition,
+            "replicas": list(partition.replicas),
+            "adding": list(partition.adding_replicas),
+            "removing": list(partition.removing_replicas),
+            "caught_up": [broker for broker in partition.adding_replicas if broker in partition.isr],
         }
         for topic in await admin.topics()
-        for each in topic.partitions
-        if each.adding_replicas or each.removing_replicas
+        for partition in topic.partitions
+        if partition.adding_replicas or partition.removing_replicas
     ]
 
 
@@ -198,7 +198,7 @@ async def wait_for_moves(admin: "Admin", waited_for: set[tuple[str, int]]) -> No
 
 def _ids(text: str) -> list[int]:
     try:
-        return [int(each) for each in text.split(",") if each]
+        return [int(node_id) for node_id in text.split(",") if node_id]
     except ValueError:
         raise typer.BadParameter(f"{text!r} is not like 4,2,3", param_hint="--replicas") from None
 

@@ -141,9 +141,9 @@ async def _settle(producer: Any, pending: Any, json: bool) -> None:
     """Wait for deliveries until the queue contains None."""
     while (delivery := await pending.get()) is not None:
         await _await_delivery(producer, delivery)
-        found = await delivery
+        metadata = await delivery
         if json:
-            echo(f'{{"topic":"{found.topic}","partition":{found.partition},"offset":{found.offset}}}')
+            echo(f'{{"topic":"{metadata.topic}","partition":{metadata.partition},"offset":{metadata.offset}}}')
 
 
 async def _await_delivery(producer: Any, delivery: Any) -> None:
@@ -160,8 +160,8 @@ async def _await_delivery(producer: Any, delivery: Any) -> None:
 def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, bytes]:
     if not separator:
         return None, line
-    key, found, value = line.partition(separator.encode())
-    if not found:
+    key, delimiter, value = line.partition(separator.encode())
+    if not delimiter:
         common.fail(
             f"line {before + 1}, {line[:60].decode(errors='replace')!r}, has no key separator {separator!r}. The "
             f"{before} lines before it were sent. Omit --key-separator to send records without keys"
@@ -216,13 +216,13 @@ def consume(
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--format") from None
     try:
-        wanted = Filter(key, grep)
+        record_filter = Filter(key, grep)
     except re.error as error:
         raise typer.BadParameter(f"{grep!r}: {error}", param_hint="--grep") from None
     if group:
         common.run(
             read_with_group(
-                bootstrap, topic, group, wanted, max_messages, isolation_level=isolation_level, show=printer.show
+                bootstrap, topic, group, record_filter, max_messages, isolation_level=isolation_level, show=printer.show
             )
         )
         return
@@ -232,7 +232,7 @@ def consume(
             topic,
             partitions=partition,
             start=start,
-            wanted=wanted,
+            wanted=record_filter,
             max_messages=max_messages,
             exit_at_end=exit_at_end,
             isolation_level=isolation_level,
@@ -284,8 +284,8 @@ def offsets(
 
     async def work() -> list[dict[str, Any]]:
         async with Admin(bootstrap) as admin:
-            found = (await admin.topics([topic]))[0]
-            numbers = [each.partition for each in found.partitions]
+            described = (await admin.topics([topic]))[0]
+            numbers = [partition.partition for partition in described.partitions]
             answers = {}
             for name, spec in _specs(OffsetSpec, when):
                 answers[name] = await admin.offsets({(topic, number): spec for number in numbers})

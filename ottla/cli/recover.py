@@ -57,15 +57,15 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
     try:
         store = await RaftStore.open(disk, new_id=os.urandom(16))
         try:
-            found = recovery.read_metadata(store)
-            if not found.entry:
+            survivor = recovery.read_metadata(store)
+            if not survivor.entry:
                 common.fail(f"the metadata log in {folder} is empty: the cluster cannot be recovered from it")
-            _print_metadata(settings.node_id, found, json=json)
+            _print_metadata(settings.node_id, survivor, json=json)
             echo(CHOICE, err=True)
             if look:
                 return
             if not yes:
-                _ask(settings.node_id)
+                _confirm(settings.node_id)
             address = advertised(settings, {}, socket.gethostname())[PEER].address
             await recovery.continue_as_only_voter(store, settings.node_id, address, SystemRandom())
         finally:
@@ -86,25 +86,26 @@ def _folder(log_dir: str) -> Path:
     return folder
 
 
-def _print_metadata(node_id: int, found: "Survivor", *, json: bool) -> None:
-    voters = sorted(found.membership.voters)
+def _print_metadata(node_id: int, survivor: "Survivor", *, json: bool) -> None:
+    voters = sorted(survivor.membership.voters)
     facts: dict[str, Any] = {
         "node_id": node_id,
-        "cluster_id": found.image.cluster_id,
-        "term": found.term,
-        "entry": found.entry,
+        "cluster_id": survivor.image.cluster_id,
+        "term": survivor.term,
+        "entry": survivor.entry,
         "voters": voters,
-        "topics": len(found.image.topics_by_id),
+        "topics": len(survivor.image.topics_by_id),
     }
     common.report(
         json,
         facts,
-        f"node {node_id} of cluster {found.image.cluster_id}: its metadata log goes to entry {found.entry} of term "
-        f"{found.term}, with {len(found.image.topics_by_id)} topics; the voters were {', '.join(map(str, voters))}",
+        f"node {node_id} of cluster {survivor.image.cluster_id}: its metadata log goes to "
+        f"entry {survivor.entry} of term {survivor.term}, with {len(survivor.image.topics_by_id)} topics; "
+        f"the voters were {', '.join(map(str, voters))}",
     )
 
 
-def _ask(node_id: int) -> None:
+def _confirm(node_id: int) -> None:
     echo(
         "All later changes are lost: topics, settings and the states of replicas. Stop all remaining voters first.",
         err=True,

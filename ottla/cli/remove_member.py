@@ -31,8 +31,8 @@ def remove_member(
         from ottla.client.admin import Admin
         from ottla.v1 import groups_pb2 as pb
 
-        leaving = [pb.LeavingMember(member_id=each) for each in member or ()]
-        leaving += [pb.LeavingMember(group_instance_id=each) for each in instance or ()]
+        leaving = [pb.LeavingMember(member_id=member_id) for member_id in member or ()]
+        leaving += [pb.LeavingMember(group_instance_id=instance_id) for instance_id in instance or ()]
         async with Admin(bootstrap) as admin:
             await admin.remove_members(group, leaving)
 

@@ -32,8 +32,9 @@ def scrub(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.J
         common.print_json({"ok": not problems, "nodes": sorted(responses), "problems": problems})
     elif not problems:
         echo(f"the logs of {len(responses)} nodes were read, and are intact now")
-    for problem in () if json else problems:
-        echo(f"ottla: {problem}", err=True)
+    else:
+        for problem in problems:
+            echo(f"ottla: {problem}", err=True)
     if problems:
         raise typer.Exit(1)
 

@@ -7,7 +7,7 @@ from typing import Annotated, Any, NamedTuple
 import typer
 
 from ottla.cli import common
-from ottla.cli.groups import AllGroups, Groups, names, need_groups, now_ms, topics_wanted
+from ottla.cli.groups import AllGroups, Groups, names, now_ms, parse_topic_partitions, require_groups
 from ottla.cli.terminal import echo, write_data
 
 Topics = Annotated[
@@ -67,10 +67,10 @@ def reset_offsets(
     """
     from ottla.client.offset_reset import exported
 
-    need_groups(group, all_groups)
+    require_groups(group, all_groups)
     if dry_run and execute:
         raise typer.BadParameter("use only one of --dry-run and --execute")
-    found = common.ask(
+    planned = common.ask(
         moves(
             bootstrap,
             RequestedReset.of(
@@ -89,9 +89,9 @@ def reset_offsets(
             ),
         )
     )
-    several = len({each.group_id for each in found}) > 1
-    _show(found, exported(found, with_group=several), export, json)
-    if not execute and not export and not json and common.ask(_has_handlers(bootstrap, found)):
+    several = len({move.group_id for move in planned}) > 1
+    _show(planned, exported(planned, with_group=several), export, json)
+    if not execute and not export and not json and common.ask(_has_handlers(bootstrap, planned)):
         echo(HANDLERS_NOTE, err=True)
     if not execute and not dry_run and not export and not json:
         echo("no offset was changed: add --execute to apply the plan", err=True)
@@ -108,27 +108,31 @@ async def _has_handlers(bootstrap: str, planned: list[Any]) -> bool:
 
 
 class RequestedReset(NamedTuple):
-    """The requested reset. groups None: all groups. time_ms -1: not by time. file: the content of a CSV file."""
+    """The reset that the options describe."""
 
     groups: list[str] | None
+    """None selects all groups."""
     topics: Mapping[str, list[int] | None]
     scenario: Any
     number: int
+    """The offset, or the number of records to shift by."""
     time_ms: int
+    """-1 unless the reset is by time."""
     file: str | None
+    """The content of a CSV file."""
     execute: bool
 
     @classmethod
-    def of(cls, **asked: Any) -> "RequestedReset":
+    def of(cls, **options: Any) -> "RequestedReset":
         """Create it from the command's options. Exits with usage help for invalid ones."""
         from ottla.client.offset_reset import Scenario
 
-        to_offset, shift_by, from_file = asked["to_offset"], asked["shift_by"], asked["from_file"]
-        to_datetime, by_duration = asked["to_datetime"], asked["by_duration"]
+        to_offset, shift_by, from_file = options["to_offset"], options["shift_by"], options["from_file"]
+        to_datetime, by_duration = options["to_datetime"], options["by_duration"]
         given = {
-            Scenario.EARLIEST: asked["to_earliest"],
-            Scenario.LATEST: asked["to_latest"],
-            Scenario.CURRENT: asked["to_current"],
+            Scenario.EARLIEST: options["to_earliest"],
+            Scenario.LATEST: options["to_latest"],
+            Scenario.CURRENT: options["to_current"],
             Scenario.OFFSET: to_offset is not None,
             Scenario.SHIFT: shift_by is not None,
             Scenario.TIME: bool(to_datetime) + bool(by_duration),
@@ -139,17 +143,17 @@ class RequestedReset(NamedTuple):
                 "use exactly one of --to-earliest, --to-latest, --to-current, --to-offset, --shift-by, --to-datetime, "
                 "--by-duration and --from-file"
             )
-        scenario = next(each for each, wanted in given.items() if wanted)
-        if scenario is not Scenario.FILE and bool(asked["topic"]) == asked["all_topics"]:
+        scenario = next(candidate for candidate, is_given in given.items() if is_given)
+        if scenario is not Scenario.FILE and bool(options["topic"]) == options["all_topics"]:
             raise typer.BadParameter("name topics with --topic, or use --all-topics")
         return cls(
-            asked["group"] or None,
-            topics_wanted(asked["topic"] or []),
+            options["group"] or None,
+            parse_topic_partitions(options["topic"] or []),
             scenario,
             to_offset if to_offset is not None else shift_by or 0,
             _time_ms(to_datetime, by_duration),
             from_file.read_text(encoding="utf-8-sig") if from_file is not None else None,
-            asked["execute"],
+            options["execute"],
         )
 
 
@@ -165,41 +169,42 @@ def _time_ms(to_datetime: str, by_duration: str) -> int:
         raise typer.BadParameter(str(error), param_hint=hint) from None
 
 
-async def moves(bootstrap: str, asked: RequestedReset) -> list[Any]:
+async def moves(bootstrap: str, request: RequestedReset) -> list[Any]:
     """Return the plan, and carry it out if requested. Raises ClientError for groups with members."""
     from ottla.client.admin import Admin
     from ottla.client.maintenance.group_reset import ResetTarget, plan_reset, require_inactive
     from ottla.client.offset_reset import imported
 
     async with Admin(bootstrap) as admin:
-        chosen = await names(admin, asked.groups)
-        files = imported(asked.file, chosen) if asked.file is not None else {}
-        found: list[Any] = []
+        chosen = await names(admin, request.groups)
+        files = imported(request.file, chosen) if request.file is not None else {}
+        planned: list[Any] = []
         for name in chosen:
             await require_inactive(admin, name)
-            offsets = None if asked.file is None else files.get(name, {})
-            target = ResetTarget(asked.scenario, asked.topics, asked.number, asked.time_ms, offsets)
-            found += await plan_reset(admin, name, target)
-        for name in chosen if asked.execute else ():
-            after = {each.where: each.after for each in found if each.group_id == name}
-            if after:
-                await admin.alter_group_offsets(name, after)
-        return found
+            offsets = None if request.file is None else files.get(name, {})
+            target = ResetTarget(request.scenario, request.topics, request.number, request.time_ms, offsets)
+            planned += await plan_reset(admin, name, target)
+        if request.execute:
+            for name in chosen:
+                after = {move.where: move.after for move in planned if move.group_id == name}
+                if after:
+                    await admin.alter_group_offsets(name, after)
+        return planned
 
 
-def _show(found: list[Any], csv: str, export: bool, json: bool) -> None:
+def _show(planned: list[Any], csv: str, export: bool, json: bool) -> None:
     if json:
         common.print_json(
             [
                 {
-                    "group": each.group_id,
-                    "topic": each.where.topic,
-                    "partition": each.where.partition,
-                    "before": each.before if each.before >= 0 else None,
-                    "after": each.after,
-                    "note": each.note,
+                    "group": move.group_id,
+                    "topic": move.where.topic,
+                    "partition": move.where.partition,
+                    "before": move.before if move.before >= 0 else None,
+                    "after": move.after,
+                    "note": move.note,
                 }
-                for each in found
+                for move in planned
             ]
         )
     elif export:
@@ -207,8 +212,8 @@ def _show(found: list[Any], csv: str, export: bool, json: bool) -> None:
     else:
         common.print_table(
             ["GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET"],
-            [(each.group_id, *each.where, each.before if each.before >= 0 else None, each.after) for each in found],
+            [(move.group_id, *move.where, move.before if move.before >= 0 else None, move.after) for move in planned],
         )
-        for each in found:
-            if each.note:
-                echo(f"{each.where.topic}-{each.where.partition}: {each.note}", err=True)
+        for move in planned:
+            if move.note:
+                echo(f"{move.where.topic}-{move.where.partition}: {move.note}", err=True)

@@ -25,26 +25,26 @@ def list_(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.J
     A node sets records aside after `ottla quorum recover`, an unclean election, or a restore from an older copy: a
     whole log if the metadata lacks its partition, or the records that it had to truncate because the leader lacks them.
     """
-    found = _survey(bootstrap)
+    survey = _survey(bootstrap)
     if json:
-        common.print_json([_facts(each) for each in found.copies])
+        common.print_json([_facts(copy) for copy in survey.copies])
         return
-    if not found.copies:
+    if not survey.copies:
         echo("there are no stray logs", err=True)
         return
     common.print_table(
         ["TOPIC", "PARTITION", "NODE", "KIND", "RECORDS", "SIZE", "PROBLEM"],
         [
             [
-                each.log.topic,
-                each.log.partition,
-                each.node_id,
-                "truncated" if each.log.truncated else "whole",
-                each.log.log_end_offset - each.log.log_start_offset,
-                human(each.log.size_bytes),
-                each.log.error or None,
+                copy.log.topic,
+                copy.log.partition,
+                copy.node_id,
+                "truncated" if copy.log.truncated else "whole",
+                copy.log.log_end_offset - copy.log.log_start_offset,
+                human(copy.log.size_bytes),
+                copy.log.error or None,
             ]
-            for each in found.copies
+            for copy in survey.copies
         ],
     )
 
@@ -69,13 +69,13 @@ def restore(
     """
     from ottla.client.stray_logs import restore_stray_logs
 
-    found = _survey(bootstrap)
-    if found.silent and not partial:
+    survey = _survey(bootstrap)
+    if survey.silent and not partial:
         common.fail(
-            f"node {', '.join(map(str, found.silent))} does not respond and may have more of {topic}: start it, or add "
-            f"--partial"
+            f"node {', '.join(map(str, survey.silent))} does not respond and may have more of {topic}: "
+            "start it, or add --partial"
         )
-    copies = _of_topic(found, topic, topic_id)
+    copies = _of_topic(survey, topic, topic_id)
     target = into or topic
     count = common.run(restore_stray_logs(bootstrap, copies, target, append=append))
     common.report(
@@ -102,11 +102,11 @@ def delete(
         from ottla.client.admin import Admin
 
         async with Admin(bootstrap) as admin:
-            for each in copies:
-                await admin.delete_stray_log(each.node_id, each.log.folder)
+            for copy in copies:
+                await admin.delete_stray_log(copy.node_id, copy.log.folder)
 
     common.run(work())
-    common.report(json, [_facts(each) for each in copies], f"deleted {len(copies)} stray logs of {topic}")
+    common.report(json, [_facts(copy) for copy in copies], f"deleted {len(copies)} stray logs of {topic}")
 
 
 def _survey(bootstrap: str) -> "StrayLogSurvey":
@@ -117,18 +117,18 @@ def _survey(bootstrap: str) -> "StrayLogSurvey":
         async with Admin(bootstrap) as admin:
             return await find_stray_logs(admin)
 
-    found = common.ask(work())
-    if found.silent:
-        nodes = ", ".join(map(str, found.silent))
+    survey = common.ask(work())
+    if survey.silent:
+        nodes = ", ".join(map(str, survey.silent))
         echo(f"ottla: no response from node {nodes}: its stray logs are unknown", err=True)
-    return found
+    return survey
 
 
-def _of_topic(found: "StrayLogSurvey", topic: str, topic_id: str) -> "Sequence[StrayLogCopy]":
-    copies = [each for each in found.copies if each.log.topic == topic and topic_id in ("", each.log.topic_id)]
+def _of_topic(survey: "StrayLogSurvey", topic: str, topic_id: str) -> "Sequence[StrayLogCopy]":
+    copies = [copy for copy in survey.copies if copy.log.topic == topic and topic_id in ("", copy.log.topic_id)]
     if not copies:
         common.fail(f"there are no stray logs of {topic}; `ottla stray-logs list` shows all")
-    ids = sorted({each.log.topic_id for each in copies})
+    ids = sorted({copy.log.topic_id for copy in copies})
     if len(ids) > 1:
         common.fail(f"{len(ids)} topics had the name {topic}: choose one with --topic-id, {' or '.join(ids)}")
     return copies

@@ -12,17 +12,15 @@ UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
 
 class TopicSize(msgspec.Struct):
-    """The size of a topic.
-
-    records: the offsets in the leaders' logs; compaction may have deleted some. bytes: of all replicas. Both are None
-    if a node with the data does not respond.
-    """
+    """The size of a topic. `records` and `bytes` are None if a node with the data does not respond."""
 
     topic: str
     partitions: int
     replicas: int
     records: int | None
+    """The offsets in the leaders' logs; compaction may have deleted some."""
     bytes: int | None
+    """The bytes of all replicas."""
 
 
 def topic_sizes(bootstrap: str, *, exclude_internal: bool) -> list[TopicSize]:
@@ -31,12 +29,12 @@ def topic_sizes(bootstrap: str, *, exclude_internal: bool) -> list[TopicSize]:
 
     async def work() -> list[TopicSize]:
         async with Admin(bootstrap) as admin:
-            topics = [each for each in await admin.topics() if not (exclude_internal and each.internal)]
+            topics = [topic for topic in await admin.topics() if not (exclude_internal and topic.internal)]
             logs, silent = await _logs(admin)
             if silent:
                 nodes = ", ".join(map(str, silent))
                 echo(f"ottla: no response from node {nodes}: some sizes are unknown", err=True)
-            return [_size(each, logs.get(each.name, []), silent) for each in topics]
+            return [_size(topic, logs.get(topic.name, []), silent) for topic in topics]
 
     return common.ask(work())
 
@@ -49,35 +47,35 @@ async def _logs(admin: Any) -> tuple[dict[str, list[Any]], list[int]]:
     silent = []
     for broker in (await admin.describe_cluster()).brokers:
         try:
-            found = await admin.log_dir(broker.node_id)
+            log_dir = await admin.log_dir(broker.node_id)
         except OttlaError:
             silent.append(broker.node_id)
             continue
-        for each in found.replicas:
-            logs.setdefault(each.topic, []).append(each)
+        for log in log_dir.replicas:
+            logs.setdefault(log.topic, []).append(log)
     return logs, silent
 
 
 def _size(topic: Any, logs: Iterable[Any], silent: Sequence[int]) -> TopicSize:
     logs = list(logs)
-    led = [each for each in logs if each.leads]
+    led = [log for log in logs if log.leads]
     whole = not any(node in silent for part in topic.partitions for node in part.replicas)
     return TopicSize(
         topic=topic.name,
         partitions=len(topic.partitions),
-        replicas=max((len(each.replicas) for each in topic.partitions), default=0),
-        records=sum(each.log_end_offset - each.log_start_offset for each in led)
+        replicas=max((len(partition.replicas) for partition in topic.partitions), default=0),
+        records=sum(log.log_end_offset - log.log_start_offset for log in led)
         if len(led) == len(topic.partitions)
         else None,
-        bytes=sum(each.size_bytes for each in logs) if whole else None,
+        bytes=sum(log.size_bytes for log in logs) if whole else None,
     )
 
 
 def table(sizes: Iterable[TopicSize]) -> tuple[list[str], list[list[object]]]:
     """Return the headings and rows."""
     return ["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE"], [
-        [each.topic, each.partitions, each.replicas, each.records, None if each.bytes is None else human(each.bytes)]
-        for each in sizes
+        [size.topic, size.partitions, size.replicas, size.records, None if size.bytes is None else human(size.bytes)]
+        for size in sizes
     ]
 
 

@@ -116,7 +116,7 @@ def list_(
         else:
             common.print_table(*table(sizes))
         return
-    names = [each.name for each in _topics(bootstrap, []) if not (exclude_internal and each.internal)]
+    names = [topic.name for topic in _topics(bootstrap, []) if not (exclude_internal and topic.internal)]
     if json:
         common.print_json(names)
     else:
@@ -140,18 +140,25 @@ def describe(
 
     With --under-replicated or --unavailable, the exit code is 1 if there are such partitions.
     """
-    found = _topics(bootstrap, topic or [])
+    topics = _topics(bootstrap, topic or [])
     filtered = under_replicated or unavailable
     shown = [
-        (each, [one for one in each.partitions if _matches_filters(one, under_replicated, unavailable)])
-        for each in found
+        (
+            described,
+            [
+                partition
+                for partition in described.partitions
+                if _matches_filters(partition, under_replicated, unavailable)
+            ],
+        )
+        for described in topics
     ]
     if filtered:
-        shown = [(each, partitions) for each, partitions in shown if partitions]
+        shown = [(described, partitions) for described, partitions in shown if partitions]
     uploaded = [described for described, _ in shown if described.uses_object_store]
     storage = common.ask(partition_storage(bootstrap, uploaded)) if uploaded else {}
     if json:
-        common.print_json([_as_json(each, partitions, storage) for each, partitions in shown])
+        common.print_json([_as_json(described, partitions, storage) for described, partitions in shown])
     else:
         _print_topics(shown, storage)
     if filtered and shown:
@@ -159,31 +166,31 @@ def describe(
 
 
 def _print_topics(shown: list[tuple[Any, list[Any]]], storage: StorageByPartition) -> None:
-    for each, partitions in shown:
-        configs = ",".join(f"{key}={value}" for key, value in sorted(each.configs.items()))
-        replicas = len(each.partitions[0].replicas) if each.partitions else 0
+    for topic, partitions in shown:
+        configs = ",".join(f"{key}={value}" for key, value in sorted(topic.configs.items()))
+        replicas = len(topic.partitions[0].replicas) if topic.partitions else 0
         echo(
-            f"{each.name}  id {each.topic_id}  partitions {len(each.partitions)}  replicas {replicas}"
+            f"{topic.name}  id {topic.topic_id}  partitions {len(topic.partitions)}  replicas {replicas}"
             + (f"  {configs}" if configs else "")
         )
         common.print_table(
             ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "ELR", *(("LOCAL", "REMOTE") if storage else ())],
             [
                 (
-                    one.partition,
-                    one.leader_id if one.leader_id >= 0 else "none",
-                    one.leader_epoch,
-                    _ids(one.replicas),
-                    _ids(one.isr),
-                    _ids(one.elr) or "-",
-                    *(_sizes(storage.get((each.name, one.partition))) if storage else ()),
+                    partition.partition,
+                    partition.leader_id if partition.leader_id >= 0 else "none",
+                    partition.leader_epoch,
+                    _ids(partition.replicas),
+                    _ids(partition.isr),
+                    _ids(partition.elr) or "-",
+                    *(_sizes(storage.get((topic.name, partition.partition))) if storage else ()),
                 )
-                for one in partitions
+                for partition in partitions
             ],
         )
         for partition in partitions:
-            if (stored := storage.get((each.name, partition.partition))) and stored.obstacle:
-                echo(f"{each.name}-{partition.partition}: {stored.obstacle}")
+            if (stored := storage.get((topic.name, partition.partition))) and stored.obstacle:
+                echo(f"{topic.name}-{partition.partition}: {stored.obstacle}")
 
 
 def _sizes(stored: PartitionStorage | None) -> tuple[str, str]:
@@ -278,12 +285,12 @@ def delete(
         json,
         facts[0] if len(facts) == 1 else facts,
         *(
-            f"deleted {each['topic']}" if each["deleted"] else f"there is no topic {each['topic']}"
-            for each in facts
-            if "error" not in each
+            f"deleted {result['topic']}" if result["deleted"] else f"there is no topic {result['topic']}"
+            for result in facts
+            if "error" not in result
         ),
     )
-    refused = [each["error"] for each in facts if "error" in each]
+    refused = [result["error"] for result in facts if "error" in result]
     for why in refused:
         echo(f"ottla: {why}", err=True)
     if refused:
@@ -307,7 +314,7 @@ def _matches_filters(partition: Any, under_replicated: bool, unavailable: bool) 
 
 
 def _ids(ids: Any) -> str:
-    return ",".join(str(each) for each in ids)
+    return ",".join(str(node_id) for node_id in ids)
 
 
 def _as_json(topic: Any, partitions: list[Any], storage: StorageByPartition) -> dict[str, Any]:
@@ -318,16 +325,16 @@ def _as_json(topic: Any, partitions: list[Any], storage: StorageByPartition) -> 
         "configs": dict(topic.configs),
         "partitions": [
             {
-                "partition": each.partition,
-                "leader": each.leader_id,
-                "leader_epoch": each.leader_epoch,
-                "replicas": list(each.replicas),
-                "isr": list(each.isr),
-                "elr": list(each.elr),
-                "adding_replicas": list(each.adding_replicas),
-                "removing_replicas": list(each.removing_replicas),
-                **({"storage": storage.get((topic.name, each.partition))} if topic.uses_object_store else {}),
+                "partition": partition.partition,
+                "leader": partition.leader_id,
+                "leader_epoch": partition.leader_epoch,
+                "replicas": list(partition.replicas),
+                "isr": list(partition.isr),
+                "elr": list(partition.elr),
+                "adding_replicas": list(partition.adding_replicas),
+                "removing_replicas": list(partition.removing_replicas),
+                **({"storage": storage.get((topic.name, partition.partition))} if topic.uses_object_store else {}),
             }
-            for each in partitions
+            for partition in partitions
         ],
     }

@@ -51,6 +51,6 @@ def trim(
     starts = common.ask(work())
     common.report(
         json,
-        [{"topic": topic, "partition": each, "log_start_offset": start} for each, start in starts],
-        *(f"{topic}-{each} now begins at offset {start}" for each, start in starts),
+        [{"topic": topic, "partition": number, "log_start_offset": start} for number, start in starts],
+        *(f"{topic}-{number} now begins at offset {start}" for number, start in starts),
     )

@@ -32,7 +32,7 @@ def unregister(
         async with Admin(bootstrap) as admin:
             await _wait_until_fenced(admin, node)
             await admin.unregister_broker(node)
-            return sum(node in each.replicas for topic in await admin.topics() for each in topic.partitions)
+            return sum(node in partition.replicas for topic in await admin.topics() for partition in topic.partitions)
 
     left = common.ask(work())
     common.report(json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster")
@@ -50,6 +50,6 @@ async def _wait_until_fenced(admin: "Admin", node: int) -> None:
     deadline_s = loop.time() + DEATH_S
     while loop.time() < deadline_s:
         brokers = (await admin.describe_cluster()).brokers
-        if not any(each.node_id == node and not each.fenced for each in brokers):
+        if not any(broker.node_id == node and not broker.fenced for broker in brokers):
             return
         await asyncio.sleep(POLL_S)

@@ -167,8 +167,8 @@ def check(
 
     with _exit_codes():
         with history.open("rb") as lines, common.waiting("reading the history"):
-            found = decode_history(lines)
-        raise typer.Exit(judge_and_report(found, out, json=json))
+            decoded = decode_history(lines)
+        raise typer.Exit(judge_and_report(decoded, out, json=json))
 
 
 @app.command()
@@ -183,7 +183,7 @@ def scenarios(
     from ottla.chaos.scenario_files import BUILT_IN, load_scenario, scenario_text
 
     with _exit_codes():
-        listed = [load_scenario(each) for each in ([name] if name else BUILT_IN)]
+        listed = [load_scenario(listed_name) for listed_name in ([name] if name else BUILT_IN)]
     if json:
         common.print_json([msgspec.to_builtins(scenario) | {"runs_on": target_types(scenario)} for scenario in listed])
     elif name:

@@ -17,7 +17,7 @@ def judge_and_report(history: History, out: Path | None, *, json: bool) -> int:
     lines = [f"{verdict.result.upper()}: {verdict.explanation}"]
     if verdict.longest_gap is not None:
         lines.append(f"Longest downtime: {verdict.longest_gap}.")
-    lines += [f"Warning: {each}" for each in verdict.warnings]
+    lines += [f"Warning: {warning}" for warning in verdict.warnings]
     if out is not None:
         lines.append(f"Report: {out / PAGE}")
     common.report(json, verdict, *lines)

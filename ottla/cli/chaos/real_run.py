@@ -61,7 +61,7 @@ async def _run(scenario: ChaosScenario, target: ChaosTarget, out: Path) -> tuple
     run = ChaosRun(scenario, target, f"ottla-chaos-{secrets.token_hex(4)}")
     clear_reports(out)
     echo(f"{scenario.name} on {target.description} for {scenario.seconds:g} s, seed {scenario.seed}", err=True)
-    seed = [] if any(each.startswith("--seed") for each in sys.argv) else ["--seed", str(scenario.seed)]
+    seed = [] if any(argument.startswith("--seed") for argument in sys.argv) else ["--seed", str(scenario.seed)]
     environment = {"command": shlex.join(["ottla", *sys.argv[1:], *seed])} | describe_host("confluent-kafka")
     interrupted = asyncio.Event()
     # The handlers stay, so that a second signal cannot leave a broker dead or paused.
@@ -80,6 +80,6 @@ async def _run(scenario: ChaosScenario, target: ChaosTarget, out: Path) -> tuple
         observe_host(run.recorder),
         run.recorder.write_continuously(out / HISTORY),
     )
-    for each in run.leftovers:
-        echo(f"ottla: {each}", err=True)
+    for leftover in run.leftovers:
+        echo(f"ottla: {leftover}", err=True)
     return History(run.recorder.events), interrupted.is_set()

@@ -33,20 +33,20 @@ COLLECT_AFTER_OBJECTS = 10_000
 
 
 class SeedResult(msgspec.Struct):
-    """The verdict of one seed. key: identifies its scenario and the code that ran it. anomaly: the gravest one, if any.
-
-    faults: how often each occurred, as in {"kill leader": 2}.
-    """
+    """The verdict of one seed."""
 
     seed: int
     result: str
     explanation: str
     anomaly: str
+    """The gravest anomaly, if any."""
     faults: dict[str, int]
+    """How often each fault occurred, as in {"kill leader": 2}."""
     virtual_seconds: float
     cpu_seconds: float
     trace: str
     key: str = ""
+    """Identifies the scenario and the code that ran it."""
     features: tuple[str, ...] = ()
     """The features of the scenario that this seed has."""
 
@@ -81,7 +81,7 @@ def finished_seeds(scenario: ChaosScenario, state: Path | None) -> dict[int, See
         # A run that was killed has left half a line.
         os.truncate(state, len(whole) + 1)
     key = _key(scenario)
-    return {each.seed: each for each in results if each.key == key}
+    return {result.seed: result for result in results if result.key == key}
 
 
 def _key(scenario: ChaosScenario) -> str:
@@ -131,7 +131,7 @@ def _run_seed(scenario: ChaosScenario) -> SeedResult:
         result=verdict.result,
         explanation=verdict.explanation,
         anomaly=verdict.anomalies[0].name if verdict.anomalies else "",
-        faults=dict(Counter(f"{each.kind} {each.role.partition(':')[0]}" for each in verdict.faults)),
+        faults=dict(Counter(f"{fault.kind} {fault.role.partition(':')[0]}" for fault in verdict.faults)),
         virtual_seconds=history.end,
         cpu_seconds=time.process_time() - began_s,
         trace=trace,
@@ -143,8 +143,10 @@ def report_seeds(
     name: str, scenario: ChaosScenario, results: Sequence[SeedResult], out: Path | None, *, shrink: bool, json: bool
 ) -> int:
     """Print the results, and return the exit code. name: the scenario as the user has named it."""
-    bad = sorted((each for each in results if each.result != "pass"), key=lambda each: each.result != "fail")
-    worst = bad[0] if bad else results[0]
+    not_passed = sorted(
+        (result for result in results if result.result != "pass"), key=lambda result: result.result != "fail"
+    )
+    worst = not_passed[0] if not_passed else results[0]
     scenario = replace(scenario, seed=worst.seed)
     options, as_written = f"--seed {worst.seed}", load_scenario(name)
     if scenario.seconds != as_written.seconds:
@@ -153,17 +155,20 @@ def report_seeds(
         options += f" --nodes {scenario.nodes}"
     command, test = f"ottla simulate {shlex.quote(name)} {options}", ""
     if not json:
-        for each in results if len(results) == 1 else bad[:LISTED_MAX]:
-            features = f" ({', '.join(each.features)})" if each.features else ""
-            echo(f"seed {each.seed}{features}: {each.explanation}")
-        virtual_s, cpu_s = sum(each.virtual_seconds for each in results), sum(each.cpu_seconds for each in results)
-        faults = sum(sum(each.faults.values()) for each in results)
+        for result in results if len(results) == 1 else not_passed[:LISTED_MAX]:
+            features = f" ({', '.join(result.features)})" if result.features else ""
+            echo(f"seed {result.seed}{features}: {result.explanation}")
+        virtual_s, cpu_s = (
+            sum(result.virtual_seconds for result in results),
+            sum(result.cpu_seconds for result in results),
+        )
+        faults = sum(sum(result.faults.values()) for result in results)
         echo(
-            f"{worst.result.upper()}: {len(results) - len(bad):,} of {len(results):,} seeds passed, with "
+            f"{worst.result.upper()}: {len(results) - len(not_passed):,} of {len(results):,} seeds passed, with "
             f"{faults:,} faults in {virtual_s / 60:,.0f} min of cluster time "
             f"({virtual_s / cpu_s:.0f} times real time per core)."
         )
-    lines = [f"Replay: {command}"] if bad else []
+    lines = [f"Replay: {command}"] if not_passed else []
     if out is not None:
         _write_files(scenario, command, out)
         lines.append(f"Report of seed {worst.seed}: {out / PAGE}")
@@ -179,7 +184,7 @@ def _write_files(scenario: ChaosScenario, command: str, out: Path) -> None:
     with common.waiting(f"writing the report of seed {scenario.seed}"):
         verdict, history, trace, log = simulate_scenario(scenario)
         run = replace(history.run, environment={"command": command, "trace": trace} | describe_host())
-        history = History([run, *(each for each in history.events if each is not history.run)])
+        history = History([run, *(event for event in history.events if event is not history.run)])
         write_reports(out, history, verdict)
         (out / HISTORY).write_bytes(encode_events(history.events))
         (out / "nodes.log").write_text("\n".join(log) + "\n", encoding="utf-8")

@@ -41,9 +41,9 @@ class ConsoleApiClient:
         """Return a client for the given URLs, or else for the HTTP listeners of all nodes, with TLS if gRPC has it."""
         _, config = addresses_and_config(bootstrap)
         if urls:
-            return cls([each.strip().rstrip("/") for each in urls.split(",")], config)
+            return cls([url.strip().rstrip("/") for url in urls.split(",")], config)
         scheme = "https" if config is not None and config.credentials().tls is not None else "http"
-        return cls([f"{scheme}://{each}" for each in common.ask(_http_addresses(bootstrap))], config)
+        return cls([f"{scheme}://{address}" for address in common.ask(_http_addresses(bootstrap))], config)
 
     @property
     def url(self) -> str:
@@ -102,10 +102,12 @@ def _reason(status: int, body: bytes) -> str:
 async def _http_addresses(bootstrap: str) -> list[str]:
     async with Admin(bootstrap) as admin:
         brokers = (await admin.describe_cluster()).brokers
-    found = [each.http_address for each in sorted(brokers, key=lambda each: each.fenced) if each.http_address]
-    if not found:
+    addresses = [
+        broker.http_address for broker in sorted(brokers, key=lambda broker: broker.fenced) if broker.http_address
+    ]
+    if not addresses:
         raise ConsoleUnreachableError(
             f"the metadata lists {len(brokers)} nodes and no HTTP listener: name a console with --url, or add "
             "HTTP://HOST:PORT to the setting `listeners`"
         )
-    return found
+    return addresses

@@ -57,7 +57,8 @@ def report(
     bundle = SupportBundle(ConsoleApiClient.of_cluster(bootstrap, url))
     bundle.collect_files()
     bundle.write_archive(path)
-    for part, reason in () if json else bundle.missing.items():
-        echo(f"ottla: {part} is missing: {reason}", err=True)
+    if not json:
+        for part, reason in bundle.missing.items():
+            echo(f"ottla: {part} is missing: {reason}", err=True)
     facts = {"file": str(path), "nodes": bundle.nodes, "missing": bundle.missing}
     common.report(json, facts, f"wrote {path} with the files of node {', '.join(map(str, bundle.nodes)) or '-'}")

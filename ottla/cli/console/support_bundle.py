@@ -37,9 +37,9 @@ class SupportBundle:
 
     def collect_files(self) -> None:
         """Ask for all parts. Raises OttlaError if not even the list of nodes is available."""
-        found = self._client.get_json("/brokers", TIMEOUT_S)
-        self._files["brokers.json"] = msgspec.json.format(found)
-        cluster = msgspec.json.decode(found, type=_BundledBrokers)
+        brokers_json = self._client.get_json("/brokers", TIMEOUT_S)
+        self._files["brokers.json"] = msgspec.json.format(brokers_json)
+        cluster = msgspec.json.decode(brokers_json, type=_BundledBrokers)
         with common.progress_bar("collecting", len(VIEWS) + len(cluster.brokers)) as advance:
             for view in VIEWS:
                 name = f"{view.partition('?')[0]}.json"

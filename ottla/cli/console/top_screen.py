@@ -65,29 +65,43 @@ def _health(overview: Overview, url: str) -> Iterable[Text]:
     counts = f"topics: {overview.topics:,}, partitions: {overview.partitions:,}, groups: {groups}"
     yield _plain(f"console: {url}", "dim")
     yield _plain(f"quorum: {leader}; {counts}", "dim")
-    for each in overview.problems[:PROBLEMS_SHOWN]:
-        yield _plain(f"{each.level}: ", STYLES[each.level]) + _plain(f"{each.text} ") + _plain(each.advice, "dim")
+    for problem in overview.problems[:PROBLEMS_SHOWN]:
+        yield (
+            _plain(f"{problem.level}: ", STYLES[problem.level])
+            + _plain(f"{problem.text} ")
+            + _plain(problem.advice, "dim")
+        )
     if more := len(overview.problems[PROBLEMS_SHOWN:]) + overview.problems_left_out:
         yield _plain(f"and {more} more in the console", "dim")
 
 
-def _figures(now: Overview, history: OverviewHistory, width: int) -> Table:
+def _figures(overview: Overview, history: OverviewHistory, width: int) -> Table:
     rows = (
-        ("records in", _shown(now.records_in_per_s, "{:,.0f}/s"), _bytes(now.bytes_in_per_s), history.records_in_per_s),
+        (
+            "records in",
+            _shown(overview.records_in_per_s, "{:,.0f}/s"),
+            _bytes(overview.bytes_in_per_s),
+            history.records_in_per_s,
+        ),
         (
             "records out",
-            _shown(now.records_out_per_s, "{:,.0f}/s"),
-            _bytes(now.bytes_out_per_s),
+            _shown(overview.records_out_per_s, "{:,.0f}/s"),
+            _bytes(overview.bytes_out_per_s),
             history.records_out_per_s,
         ),
-        ("ack p99", _shown(now.ack_p99_ms, "{:,.1f} ms"), _shown(now.ack_p50_ms, "p50 {:,.1f} ms"), history.ack_p99_ms),
+        (
+            "ack p99",
+            _shown(overview.ack_p99_ms, "{:,.1f} ms"),
+            _shown(overview.ack_p50_ms, "p50 {:,.1f} ms"),
+            history.ack_p99_ms,
+        ),
         (
             "lag",
-            _lag(now.lag, is_whole=now.has_all_lags),
+            _lag(overview.lag, is_whole=overview.has_all_lags),
             "records",
             _stretched(history.groups.lag, len(history.times_ms)),
         ),
-        ("connections", _shown(now.connections, "{:,.0f}"), "", history.connections),
+        ("connections", _shown(overview.connections, "{:,.0f}"), "", history.connections),
     )
     table = Table.grid(padding=(0, 2))
     table.add_column(width=11)
@@ -106,24 +120,33 @@ def _stretched(values: Sequence[float | None], length: int) -> list[float | None
 def bars(values: Sequence[float | None]) -> str:
     """Return a bar for each value, from 0 to the largest, and a space for a gap."""
     largest = max(filter(None, values), default=1)
-    return "".join(" " if each is None else BARS[round(each / largest * (len(BARS) - 1))] for each in values)
+    return "".join(" " if value is None else BARS[round(value / largest * (len(BARS) - 1))] for value in values)
 
 
-def _tables(now: Overview) -> Iterable[RenderableType]:
+def _tables(overview: Overview) -> Iterable[RenderableType]:
     nodes = [
-        (str(it.node_id), it.condition, f"{it.leads:,}", _shown(it.cpu, "{:.0%}"), _shown(it.disk_used, "{:.0%}"))
-        for it in now.nodes
+        (
+            str(node.node_id),
+            node.condition,
+            f"{node.leads:,}",
+            _shown(node.cpu, "{:.0%}"),
+            _shown(node.disk_used, "{:.0%}"),
+        )
+        for node in overview.nodes
     ]
-    topics = [(it.name, f"{it.records_in_per_s:,.0f}", f"{it.records_out_per_s:,.0f}") for it in now.busiest_topics]
+    topics = [
+        (topic.name, f"{topic.records_in_per_s:,.0f}", f"{topic.records_out_per_s:,.0f}")
+        for topic in overview.busiest_topics
+    ]
     groups = [
         (
-            it.group,
-            str(it.members),
-            _lag(it.lag, is_whole=not it.unknown_lags),
-            _shown(it.lag_s, "{:,.0f} s"),
-            "stuck" if it.stuck else it.trend,
+            group.group,
+            str(group.members),
+            _lag(group.lag, is_whole=not group.unknown_lags),
+            _shown(group.lag_s, "{:,.0f} s"),
+            "stuck" if group.stuck else group.trend,
         )
-        for it in now.slowest_groups
+        for group in overview.slowest_groups
     ]
     for headings, rows in (
         (("node", "state", "leads", "cpu", "disk"), nodes),

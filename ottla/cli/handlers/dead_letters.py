@@ -66,17 +66,17 @@ def list_(
     from ottla.cli.handlers import dead_letters_output
     from ottla.dead_letters.dead_letters import DeadLetters
 
-    wanted = _filter_arguments(topic, key, exception, since) | ({"status": None} if all_ else {})
+    filters = _filter_arguments(topic, key, exception, since) | ({"status": None} if all_ else {})
 
     async def work() -> "list[DeadLetterEntry]":
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
-            return await dead_letters.find(**wanted)
+            return await dead_letters.find(**filters)
 
-    found = common.ask(work())
+    entries = common.ask(work())
     if json:
-        common.print_json([dead_letters_output.facts(each) for each in found])
+        common.print_json([dead_letters_output.facts(entry) for entry in entries])
     else:
-        dead_letters_output.print_list(found, with_status=all_)
+        dead_letters_output.print_list(entries, with_status=all_)
 
 
 @app.command()
@@ -113,7 +113,7 @@ def edit(
 
     Example: ottla dead-letters edit billing 12 --value '{"customer": "anna", "amount": 3}'
     """
-    from ottla.cli.handlers.editor import by_hand
+    from ottla.cli.handlers.editor import edit_value
     from ottla.dead_letters.dead_letters import DeadLetters
 
     if value is not None and value_file is not None:
@@ -123,7 +123,7 @@ def edit(
     async def work() -> bool:
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
             _, dead_letter = await dead_letters.dead_letter(number)
-            new = by_hand(dead_letter.value) if given is None else given
+            new = edit_value(dead_letter.value) if given is None else given
             if new == dead_letter.value:
                 return False
             await dead_letters.edit(number, new)
@@ -158,16 +158,16 @@ def redrive(
 
     Examples: ottla dead-letters redrive billing 12 15; ottla dead-letters redrive billing --exception Timeout
     """
-    wanted = _filter_arguments(topic, key, exception, since)
+    filters = _filter_arguments(topic, key, exception, since)
     if every:
         if number or json:
             raise typer.BadParameter("--every cannot be combined with numbers or --json")
         every_s = common.duration_s(every)
         if every_s < 1:
             raise typer.BadParameter(f"{every} is shorter than a second", param_hint="--every")
-        common.run(_again_and_again(group, bootstrap, wanted, every_s))
+        common.run(_redrive_periodically(group, bootstrap, filters, every_s))
         return
-    count = common.run(_decide(DeadLetterVerdict.REDRIVEN, group, bootstrap, number, wanted, yes=yes))
+    count = common.run(_decide(DeadLetterVerdict.REDRIVEN, group, bootstrap, number, filters, yes=yes))
     common.report(json, {"redriven": count}, f"{_count_text(count)} of group {group} redriven")
 
 
@@ -187,8 +187,8 @@ def discard(
 
     Example: ottla dead-letters discard billing --topic orders --since 2026-11-23
     """
-    wanted = _filter_arguments(topic, key, exception, since)
-    count = common.run(_decide(DeadLetterVerdict.DISCARDED, group, bootstrap, number, wanted, yes=yes))
+    filters = _filter_arguments(topic, key, exception, since)
+    count = common.run(_decide(DeadLetterVerdict.DISCARDED, group, bootstrap, number, filters, yes=yes))
     common.report(json, {"discarded": count}, f"{_count_text(count)} of group {group} discarded")
 
 
@@ -197,44 +197,44 @@ async def _decide(
     group: str,
     bootstrap: str,
     numbers: Sequence[int] | None,
-    wanted: Mapping[str, Any],
+    filters: Mapping[str, Any],
     *,
     yes: bool,
 ) -> int:
     """Redrive or discard dead letters, and return their number."""
     from ottla.dead_letters.dead_letters import DeadLetters
 
-    if numbers and wanted:
+    if numbers and filters:
         raise typer.BadParameter("use either numbers or filter options")
     async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
-        found = await _named(dead_letters, numbers) if numbers else await dead_letters.find(**wanted)
-        if len(found) > 1 and not yes:
-            _ask(verdict, group, found)
-        with common.progress_bar(verdict.value, len(found)) as progress:
+        entries = await _named(dead_letters, numbers) if numbers else await dead_letters.find(**filters)
+        if len(entries) > 1 and not yes:
+            _confirm(verdict, group, entries)
+        with common.progress_bar(verdict.value, len(entries)) as progress:
             if verdict is DeadLetterVerdict.REDRIVEN:
-                return await dead_letters.redrive(found, progress)
-            return await dead_letters.discard(found, progress)
+                return await dead_letters.redrive(entries, progress)
+            return await dead_letters.discard(entries, progress)
 
 
 async def _named(dead_letters: "OpenDeadLetters", numbers: Sequence[int]) -> "list[DeadLetterEntry]":
-    found = [(await dead_letters.dead_letter(each))[0] for each in numbers]
-    for each in found:
-        if each.status is not DeadLetterStatus.WAITING:
-            echo(f"ottla: dead letter {each.number} was already {each.status.value}", err=True)
-    return [each for each in found if each.status is DeadLetterStatus.WAITING]
+    entries = [(await dead_letters.dead_letter(number))[0] for number in numbers]
+    for entry in entries:
+        if entry.status is not DeadLetterStatus.WAITING:
+            echo(f"ottla: dead letter {entry.number} was already {entry.status.value}", err=True)
+    return [entry for entry in entries if entry.status is DeadLetterStatus.WAITING]
 
 
-def _ask(verdict: DeadLetterVerdict, group: str, found: "Sequence[DeadLetterEntry]") -> None:
-    topics = ", ".join(sorted({each.origin.topic for each in found}))
+def _confirm(verdict: DeadLetterVerdict, group: str, entries: "Sequence[DeadLetterEntry]") -> None:
+    topics = ", ".join(sorted({entry.origin.topic for entry in entries}))
     what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
-    echo(f"{_count_text(len(found))} of group {group}, from {topics}, {what}.", err=True)
+    echo(f"{_count_text(len(entries))} of group {group}, from {topics}, {what}.", err=True)
     if not sys.stdin.isatty():
         common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
         common.fail("nothing was changed")
 
 
-async def _again_and_again(group: str, bootstrap: str, wanted: Mapping[str, Any], every_s: float) -> None:
+async def _redrive_periodically(group: str, bootstrap: str, filters: Mapping[str, Any], every_s: float) -> None:
     """Redrive repeatedly until SIGTERM or Ctrl-C. Errors of the cluster are retried at the next interval."""
     from ottla.dead_letters.dead_letters import DeadLetters
 
@@ -243,7 +243,7 @@ async def _again_and_again(group: str, bootstrap: str, wanted: Mapping[str, Any]
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
             while not stopped.is_set():
                 try:
-                    count = await dead_letters.redrive(await dead_letters.find(**wanted))
+                    count = await dead_letters.redrive(await dead_letters.find(**filters))
                 except OttlaError as error:
                     echo(f"ottla: {error}", err=True)
                 else:
@@ -255,10 +255,10 @@ async def _again_and_again(group: str, bootstrap: str, wanted: Mapping[str, Any]
 
 def _filter_arguments(topic: str, key: str, exception: str, since: str) -> dict[str, Any]:
     """Return the filter arguments of `OpenDeadLetters.find`, without those that were not given."""
-    found: dict[str, Any] = {"topic": topic, "key": key, "exception": exception}
+    filters: dict[str, Any] = {"topic": topic, "key": key, "exception": exception}
     if since:
-        found["since"] = _time(since)
-    return {name: value for name, value in found.items() if value}
+        filters["since"] = _time(since)
+    return {name: value for name, value in filters.items() if value}
 
 
 def _time(text: str) -> datetime:

@@ -22,13 +22,13 @@ def print_list(entries: Sequence[DeadLetterEntry], *, with_status: bool) -> None
     if with_status:
         columns.insert(1, "STATUS")
     rows = []
-    for each in entries:
-        status = [each.status.value] if with_status else []
-        reason = each.reason
+    for entry in entries:
+        status = [entry.status.value] if with_status else []
+        reason = entry.reason
         rows.append(
             [
-                *(each.number, *status, as_time(each.died_ms), _place(each)),
-                *(as_line(key_text(each.key)), reason.attempts, as_line(reason.exception.rpartition(".")[2]) or "-"),
+                *(entry.number, *status, as_time(entry.died_ms), _place(entry)),
+                *(as_line(key_text(entry.key)), reason.attempts, as_line(reason.exception.rpartition(".")[2]) or "-"),
                 as_line(reason.message),
             ]
         )
@@ -61,12 +61,14 @@ def shown(value: bytes | None) -> str:
     try:
         return msgspec.json.format(text, indent=2)
     except (msgspec.DecodeError, RecursionError):
-        return text if all(each.isprintable() or each.isspace() for each in text) else _hexadecimal(value)
+        return (
+            text if all(character.isprintable() or character.isspace() for character in text) else _hexadecimal(value)
+        )
 
 
 def facts(entry: DeadLetterEntry, dead_letter: DeadLetterRecord | None = None) -> dict[str, Any]:
     """Return a dead letter for JSON output."""
-    found = {
+    fields = {
         "number": entry.number,
         "status": entry.status.value,
         "died_ms": entry.died_ms,
@@ -80,10 +82,10 @@ def facts(entry: DeadLetterEntry, dead_letter: DeadLetterRecord | None = None) -
         "message": entry.reason.message,
     }
     if dead_letter is not None:
-        found["trace"] = dead_letter.reason.trace
-        found["headers"] = [[name, plain(value)] for name, value in dead_letter.headers]
-        found["value"] = plain(dead_letter.value)
-    return found
+        fields["trace"] = dead_letter.reason.trace
+        fields["headers"] = [[name, plain(value)] for name, value in dead_letter.headers]
+        fields["value"] = plain(dead_letter.value)
+    return fields
 
 
 def _place(entry: DeadLetterEntry) -> str:
@@ -107,8 +109,8 @@ def _hexadecimal(value: bytes) -> str:
     lines = []
     for start in range(0, min(len(value), HEX_MAX), 16):
         row = value[start : start + 16]
-        dead_letters = "".join(chr(each) if 32 <= each < 127 else "." for each in row)
-        lines.append(f"{start:08x}  {row.hex(' '):<47}  {dead_letters}")
+        characters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in row)
+        lines.append(f"{start:08x}  {row.hex(' '):<47}  {characters}")
     if len(value) > HEX_MAX:
         lines.append(f"... {len(value) - HEX_MAX} more bytes; --json shows all")
     return "\n".join(lines)

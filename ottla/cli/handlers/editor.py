@@ -19,7 +19,7 @@ class EditorError(OttlaError):
     code = ErrorCode.INVALID_REQUEST
 
 
-def by_hand(value: bytes | None) -> bytes:
+def edit_value(value: bytes | None) -> bytes:
     """Return the edited value. JSON is indented for editing, and must still be valid afterwards. Raises EditorError."""
     old = value or b""
     try:

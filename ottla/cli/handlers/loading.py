@@ -43,11 +43,11 @@ def _set_up_django() -> None:
 
 
 def _named(module: ModuleType, attribute: str) -> App:
-    found = getattr(module, attribute, None)
-    if isinstance(found, App):
-        return found
-    what = "does not exist" if found is None else f"is not an ottla.App but of type {type(found).__name__}"
-    apps = ", ".join(f"{module.__name__}:{each}" for each in _apps(module)) or "none"
+    value = getattr(module, attribute, None)
+    if isinstance(value, App):
+        return value
+    what = "does not exist" if value is None else f"is not an ottla.App but of type {type(value).__name__}"
+    apps = ", ".join(f"{module.__name__}:{name}" for name in _apps(module)) or "none"
     raise NoAppError(f"{module.__name__}:{attribute} {what}; apps of this module: {apps}")
 
 
@@ -57,14 +57,14 @@ def _only_app(module: ModuleType) -> App:
         return next(iter(apps.values()))
     if not apps:
         raise NoAppError(f"{module.__name__} has no ottla.App; define one with app = ottla.App('a-group')")
-    names = ", ".join(f"{module.__name__}:{each}" for each in apps)
+    names = ", ".join(f"{module.__name__}:{name}" for name in apps)
     raise NoAppError(f"{module.__name__} has several apps; name one of them: {names}")
 
 
 def _apps(module: ModuleType) -> dict[str, App]:
     """Return the apps by name. An app with two names is listed once."""
-    found: dict[str, App] = {}
+    apps: dict[str, App] = {}
     for name, value in vars(module).items():
-        if isinstance(value, App) and value not in found.values():
-            found[name] = value
-    return found
+        if isinstance(value, App) and value not in apps.values():
+            apps[name] = value
+    return apps

@@ -24,7 +24,7 @@ class _AnyHost(AllowedHosts):
         super().__init__([])
 
     def passes(self, host: str) -> bool:  # noqa: ARG002
-        """Return true."""
+        """Accept any `Host` header."""
         return True
 
 

@@ -30,8 +30,8 @@ def new(
     written = common.guarded(lambda: _write(folder, name))
     common.report(
         json,
-        {"name": name, "files": [str(each) for each in written]},
-        *(f"wrote {each}" for each in written),
+        {"name": name, "files": [str(path) for path in written]},
+        *(f"wrote {path}" for path in written),
         f"{folder / 'README.md'} describes the next steps",
     )
 
@@ -41,9 +41,9 @@ def _write(folder: Path, name: str) -> list[Path]:
         common.fail(f"{folder} exists and is not empty; choose another name")
     folder.mkdir(parents=True, exist_ok=True)
     written = []
-    for each in sorted(files(__package__).joinpath("template").iterdir(), key=lambda one: one.name):
-        if each.is_file():
-            text = each.read_text(encoding="utf-8").replace(PLACEHOLDER, name)
-            written.append(folder / each.name)
+    for template in sorted(files(__package__).joinpath("template").iterdir(), key=lambda entry: entry.name):
+        if template.is_file():
+            text = template.read_text(encoding="utf-8").replace(PLACEHOLDER, name)
+            written.append(folder / template.name)
             written[-1].write_text(text, encoding="utf-8")
     return written

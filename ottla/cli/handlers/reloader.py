@@ -20,7 +20,7 @@ class Reloader:
     """Runs a worker pool, and replaces it after each change of a .py file below a directory."""
 
     def __init__(self, target: str, count: int, folder: Path) -> None:
-        """Raises NoWatcherError."""
+        """Prepare to watch `folder`. Raises NoWatcherError."""
         try:
             import watchfiles
         except ImportError:
@@ -35,6 +35,8 @@ class Reloader:
     async def run(self) -> ExitCode:
         """Run until stopped. If the app cannot be loaded, wait for the next change."""
         while True:
+            # This task is awaited below. A TaskGroup would wrap the watcher's errors, and cancel the pool without
+            # stopping its processes.
             serving = asyncio.get_running_loop().create_task(self._pool.run())
             changes = await anext(self._changes, None)
             self._pool.stop()

@@ -47,11 +47,11 @@ def list_(
         async with pending_retries(group, bootstrap) as retries:
             return await _find(retries, None, topic, partition)
 
-    found, now_ms = common.ask(work()), time.time_ns() // 1_000_000
+    waiting, now_ms = common.ask(work()), time.time_ns() // 1_000_000
     if json:
-        common.print_json([retries_output.facts(each) for each in found])
+        common.print_json([retries_output.facts(retry) for retry in waiting])
     else:
-        retries_output.print_list(group, found, now_ms)
+        retries_output.print_list(group, waiting, now_ms)
 
 
 @app.command()
@@ -72,14 +72,14 @@ def show(
 
     async def work() -> Any:
         async with pending_retries(group, bootstrap) as retries:
-            (found,) = await _find(retries, [number], topic, partition)
-            return found, await retries.record(found)
+            (retry,) = await _find(retries, [number], topic, partition)
+            return retry, await retries.record(retry)
 
-    (found, record), now_ms = common.ask(work()), time.time_ns() // 1_000_000
+    (retry, record), now_ms = common.ask(work()), time.time_ns() // 1_000_000
     if json:
-        common.print_json(retries_output.facts(found, record))
+        common.print_json(retries_output.facts(retry, record))
     else:
-        echo("\n".join(retries_output.format_retry(found, record, now_ms)))
+        echo("\n".join(retries_output.format_retry(retry, record, now_ms)))
 
 
 @app.command(name="retry-now")
@@ -99,9 +99,9 @@ def retry_now(
 
     async def work() -> int:
         async with pending_retries(group, bootstrap) as retries:
-            found = await _find(retries, number, topic, partition)
-            await retries.retry_now(found)
-            return len(found)
+            selected = await _find(retries, number, topic, partition)
+            await retries.retry_now(selected)
+            return len(selected)
 
     count = common.run(work())
     common.report(json, {"retried": count}, f"{_count_text(count)} of group {group} retried now, if an app is running")
@@ -125,11 +125,11 @@ def give_up(
 
     async def work() -> "tuple[int, list[PendingRetry]]":
         async with pending_retries(group, bootstrap) as retries:
-            found = await _find(retries, number, topic, partition)
-            if len(found) > 1 and not yes:
-                _confirm(group, len(found))
-            await retries.give_up(found)
-            return len(found), await retries.still_waiting(found, GIVE_UP_WAIT_S)
+            selected = await _find(retries, number, topic, partition)
+            if len(selected) > 1 and not yes:
+                _confirm(group, len(selected))
+            await retries.give_up(selected)
+            return len(selected), await retries.still_waiting(selected, GIVE_UP_WAIT_S)
 
     count, waiting = common.run(work())
     done = count - len(waiting)
@@ -149,16 +149,16 @@ async def _find(
     """Return the matching records; with numbers, exactly one for each. Raises RetryNotFoundError."""
     from ottla.dead_letters.errors import RetryNotFoundError
 
-    found = [
-        each
-        for each in await retries.find()
-        if topic in ("", each.where.topic) and partition in (-1, each.where.partition)
+    matching = [
+        retry
+        for retry in await retries.find()
+        if topic in ("", retry.where.topic) and partition in (-1, retry.where.partition)
     ]
     if not numbers:
-        return found
-    named = [each for number in numbers for each in found if each.offset == number]
+        return matching
+    named = [retry for number in numbers for retry in matching if retry.offset == number]
     for number in numbers:
-        places = [f"{each.where.topic}-{each.where.partition}" for each in named if each.offset == number]
+        places = [f"{retry.where.topic}-{retry.where.partition}" for retry in named if retry.offset == number]
         if not places:
             raise RetryNotFoundError(f"no key waits for a retry of record {number}; `ottla retries list` shows them")
         if len(places) > 1:

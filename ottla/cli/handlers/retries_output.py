@@ -19,13 +19,19 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
         ["NUMBER", "PARTITION", "KEY", "ATTEMPTS", "NEXT", "STATE", "BEHIND", "REASON"],
         [
             (
-                *(each.offset, _partition(each), as_line(key_text(each.key)), each.tries.calls, _next(each, now_ms)),
-                *(each.state, each.behind, as_line(each.tries.reason) or "-"),
+                *(
+                    retry.offset,
+                    _partition(retry),
+                    as_line(key_text(retry.key)),
+                    retry.tries.calls,
+                    _next(retry, now_ms),
+                ),
+                *(retry.state, retry.behind, as_line(retry.tries.reason) or "-"),
             )
-            for each in retries
+            for retry in retries
         ],
     )
-    if any(each.state == OUTAGE for each in retries):
+    if any(retry.state == OUTAGE for retry in retries):
         echo(
             "Many keys fail in a row. This is treated as an outage: one record at a time is tried, and attempts do not "
             f"count; `ottla retries give-up {group}` makes the records dead letters."
@@ -47,7 +53,7 @@ def format_retry(retry: PendingRetry, record: Record, now_ms: int) -> Iterator[s
 def facts(retry: PendingRetry, record: Record | None = None) -> dict[str, Any]:
     """Return a waiting record for JSON output."""
     tries = retry.tries
-    found = {
+    fields = {
         "number": retry.offset,
         "topic": retry.where.topic,
         "partition": retry.where.partition,
@@ -61,9 +67,9 @@ def facts(retry: PendingRetry, record: Record | None = None) -> dict[str, Any]:
         "behind": retry.behind,
     }
     if record is not None:
-        found["headers"] = [[name, plain(value)] for name, value in record.headers]
-        found["value"] = plain(record.value)
-    return found
+        fields["headers"] = [[name, plain(value)] for name, value in record.headers]
+        fields["value"] = plain(record.value)
+    return fields
 
 
 def _partition(retry: PendingRetry) -> str:

@@ -50,10 +50,10 @@ def run(
     """
     # Apps without an address of their own read this variable, also in child processes.
     os.environ["OTTLA_BOOTSTRAP"] = bootstrap
-    raise typer.Exit(common.run(_serve_by_others(app, workers, reload=reload, http=http)))
+    raise typer.Exit(common.run(_serve_in_workers(app, workers, reload=reload, http=http)))
 
 
-async def _serve_by_others(target: str, workers: int, *, reload: bool, http: str) -> "ExitCode":
+async def _serve_in_workers(target: str, workers: int, *, reload: bool, http: str) -> "ExitCode":
     from ottla.cli.handlers.reloader import Reloader
     from ottla.cli.handlers.worker_pool import ServedApp, WorkerPool
 

@@ -26,9 +26,9 @@ REPORT, STOP = b"?", b"!"
 
 
 class ExitCode(IntEnum):
-    """Exit codes."""
+    """The exit codes of `ottla run` and of its child processes."""
 
-    WELL = 0
+    OK = 0
     FAILED = 1
     """A failure that a restart may fix."""
     UNSERVABLE = 2
@@ -39,23 +39,23 @@ class ParentProcess:
     """The process of `ottla run`, which has started this one."""
 
     def __init__(self) -> None:
-        self._line = parent_connection()
+        self._connection = parent_connection()
 
     def loaded(self, app: App) -> None:
         """Report that the app is loaded, and then its state whenever the parent process asks for it. When that process
         ends for any reason, stop this process, too.
         """
-        self._line.send(LOADED)
+        self._connection.send(LOADED)
         # This thread also answers while a handler blocks the event loop.
         threading.Thread(target=self._answer, args=[app], name="starter", daemon=True).start()
 
     def _answer(self, app: App) -> None:
         try:
-            while request := self._line.recv(1):
+            while request := self._connection.recv(1):
                 if request == STOP:
                     signal.raise_signal(signal.SIGTERM)
                 else:
-                    self._line.sendall(msgspec.json.encode(app.report()) + b"\n")
+                    self._connection.sendall(msgspec.json.encode(app.report()) + b"\n")
         except ConnectionError:
             log.info("the parent process has ended during a request")
         finally:
@@ -63,7 +63,7 @@ class ParentProcess:
             signal.raise_signal(signal.SIGTERM)
 
 
-def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:
+def serve(target: str, parent: ParentProcess | None = None) -> ExitCode:
     """Run an app until SIGTERM or Ctrl-C. Errors are printed on standard error."""
     sys.path.insert(0, str(Path.cwd()))
     try:
@@ -81,15 +81,15 @@ def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:
         return ExitCode.UNSERVABLE
     # This has no effect if the app's module has configured logging itself.
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)-7s %(name)s: %(message)s")
-    if starter is not None:
-        starter.loaded(app)
+    if parent is not None:
+        parent.loaded(app)
     log.info("process %d serves group %s", os.getpid(), app.group)
     try:
         app.run()
     except Exception as error:  # noqa: BLE001 - as above
         _print(error)
         return ExitCode.FAILED
-    return ExitCode.WELL
+    return ExitCode.OK
 
 
 def _print(error: Exception) -> None:

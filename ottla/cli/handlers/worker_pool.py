@@ -48,14 +48,14 @@ class ServedApp(Protocol):
 class WorkerProcess:
     """A process that runs an app. It stops when this process ends."""
 
-    def __init__(self, process: ChildProcess, line: asyncio.StreamReader, end: asyncio.StreamWriter) -> None:
-        """line, end: the connection to it."""
+    def __init__(self, process: ChildProcess, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Take a started process and the connection to it."""
         self.process = process
-        self._line = line
-        self._end = end
+        self._reader = reader
+        self._writer = writer
         self._has_loaded = False
-        self._asking: asyncio.Task[None] | None = None
-        self._asked_s = 0.0
+        self._report_request: asyncio.Task[None] | None = None
+        self._requested_s = 0.0
         self.last = AppReport(Health(live=True, ready=False, reason="a process is starting"))
         """The last state that the process has reported."""
 
@@ -69,7 +69,7 @@ class WorkerProcess:
         """Wait until the app is loaded. Return false if the process has ended."""
         # Windows resets the connections of a process that ends.
         with suppress(ConnectionError):
-            self._has_loaded = await self._line.read(1) != b""
+            self._has_loaded = await self._reader.read(1) != b""
         return self._has_loaded
 
     async def report(self) -> AppReport:
@@ -77,21 +77,24 @@ class WorkerProcess:
         if not self._has_loaded:
             return self.last
         loop = asyncio.get_running_loop()
-        if self._asking is None or self._asking.done():
-            self._asking, self._asked_s = loop.create_task(self._ask()), loop.time()
-        await asyncio.wait([self._asking], timeout=RESPONSE_S)
-        if self._asking.done():
+        if self._report_request is None or self._report_request.done():
+            # The request outlives this call if the process is blocked, so no TaskGroup here can own it. Later calls
+            # wait for it, and it ends with the connection.
+            self._report_request = loop.create_task(self._request_report())
+            self._requested_s = loop.time()
+        await asyncio.wait([self._report_request], timeout=RESPONSE_S)
+        if self._report_request.done():
             return self.last
-        silent_s = loop.time() - self._asked_s
+        silent_s = loop.time() - self._requested_s
         health = Health(
             silent_s < BLOCKED_MAX_S, ready=False, reason=f"a process has not responded for {silent_s:.0f} s"
         )
         return structs.replace(self.last, health=health)
 
-    async def _ask(self) -> None:
-        self._end.write(REPORT)
+    async def _request_report(self) -> None:
+        self._writer.write(REPORT)
         try:
-            line = await self._line.readuntil()
+            line = await self._reader.readuntil()
         except (ConnectionError, asyncio.IncompleteReadError):
             self.last = structs.replace(self.last, health=Health(live=True, ready=False, reason="a process has ended"))
         else:
@@ -103,7 +106,7 @@ class WorkerProcess:
         unanswered = 0
         while unanswered * RESPONSE_S < BLOCKED_MAX_S:
             await self.report()
-            if self._asking is not None and not self._asking.done():
+            if self._report_request is not None and not self._report_request.done():
                 unanswered += 1
             else:
                 unanswered = 0
@@ -119,7 +122,7 @@ class WorkerProcess:
         """Let the process finish its running handlers, and end."""
         if sys.platform == "win32" and self._has_loaded:
             # SIGTERM would end it at once.
-            self._end.write(STOP)
+            self._writer.write(STOP)
         else:
             self.process.send_signal(signal.SIGTERM)
 
@@ -127,7 +130,7 @@ class WorkerProcess:
         """Wait for the exit code; a negative one is the signal that ended the process. Kills a silent process."""
         await run_until_first_ends(self._exit(), self._kill_when_silent())
         code = await self.process.exit_code()
-        self._end.close()
+        self._writer.close()
         return code
 
     async def _exit(self) -> None:
@@ -141,37 +144,37 @@ class WorkerPool:
     """
 
     def __init__(self, target: str, count: int) -> None:
-        """target: the app, as `load` takes it."""
+        """Prepare `count` processes for `target`, which names the app as `load` takes it."""
         self._target = target
         self._count = count
         self._workers: set[WorkerProcess] = set()
         self._loaded, self._stopping = asyncio.Event(), asyncio.Event()
-        self._ended = ExitCode.WELL
+        self._exit_code = ExitCode.OK
         self._past: list[HandlerCounts] = []
         """The counts of processes that have exited."""
 
     async def run(self) -> ExitCode:
         """Run until stopped, or until the app cannot be loaded and no process has loaded it before."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._keep_one())
+            tasks.create_task(self._supervise_worker())
             await self._loaded.wait()
             for _ in range(self._count - 1):
-                tasks.create_task(self._keep_one())
-        return self._ended
+                tasks.create_task(self._supervise_worker())
+        return self._exit_code
 
     async def report(self) -> AppReport:
         """Return the health and metrics of all processes together."""
         # A process that ends in the meantime must not be counted twice.
         past = self._past
-        found = await asyncio.gather(*(each.report() for each in self._workers))
-        reasons = dict.fromkeys(each.health.reason for each in found if not each.health.ready)
-        missing = self._count - len(found)
+        reports = await asyncio.gather(*(worker.report() for worker in self._workers))
+        reasons = dict.fromkeys(report.health.reason for report in reports if not report.health.ready)
+        missing = self._count - len(reports)
         if missing:
             reasons[f"{missing} of {self._count} processes are not running"] = None
-        health = Health(all(each.health.live for each in found), ready=not reasons, reason="; ".join(reasons))
-        counts = summed((each for report in found for each in report.handlers), past)
-        ages = dict(sorted(age for report in found for age in report.outbox_ages_s.items()))
-        return AppReport(health, counts, [each for report in found for each in report.lags], ages)
+        health = Health(all(report.health.live for report in reports), ready=not reasons, reason="; ".join(reasons))
+        counts = summed((handler for report in reports for handler in report.handlers), past)
+        ages = dict(sorted(age for report in reports for age in report.outbox_ages_s.items()))
+        return AppReport(health, counts, [lag for report in reports for lag in report.lags], ages)
 
     def stop(self) -> None:
         """Ask all processes to stop."""
@@ -186,7 +189,7 @@ class WorkerPool:
         for worker in self._workers:
             worker.process.send_signal(KILL)
 
-    async def _keep_one(self) -> None:
+    async def _supervise_worker(self) -> None:
         backoff = RestartBackoff(RESTART_PAUSES_S, BACKOFF_RESET_S)
         while not self._stopping.is_set():
             code = await self._run_worker()
@@ -194,7 +197,7 @@ class WorkerPool:
                 return
             # Once the app has loaded, the cause may be temporary: a database that the module needs, or a handler.
             if code == ExitCode.UNSERVABLE and not self._loaded.is_set():
-                self._ended = ExitCode.UNSERVABLE
+                self._exit_code = ExitCode.UNSERVABLE
                 self.stop()
                 return
             pause_s = backoff.note_failure(asyncio.get_running_loop().time())
@@ -215,8 +218,8 @@ class WorkerPool:
         self._workers.discard(worker)
         # A sum that decreases would look like a restart of all processes.
         self._past = summed((), [*self._past, *worker.last.handlers])
-        if self._stopping.is_set() and has_loaded and code != ExitCode.WELL and self._ended is ExitCode.WELL:
-            self._ended = ExitCode.FAILED
+        if self._stopping.is_set() and has_loaded and code != ExitCode.OK and self._exit_code is ExitCode.OK:
+            self._exit_code = ExitCode.FAILED
         return code
 
 

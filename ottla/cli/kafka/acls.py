@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from ottla.cli.kafka.options import Parser, one_of, parser, perform
+from ottla.cli.kafka.options import Parser, one_of, perform, tool_parser
 from ottla.cli.security.acl_options import why_never_matching
 from ottla.cli.terminal import as_line, echo
 from ottla.client.security.acl_roles import CLUSTER_NAME, CONSUMING, PRODUCING, acl_operation
@@ -38,23 +38,23 @@ CONSUMER = {pb.ACL_RESOURCE_TYPE_TOPIC: CONSUMING, pb.ACL_RESOURCE_TYPE_GROUP: (
 
 def kafka_acls(context: typer.Context) -> None:
     """Add, list and remove ACLs."""
-    made = parser("kafka-acls", "Add, list and remove ACLs.", old_names=())
-    one_of(made, "add", "remove", "list")
+    parser = tool_parser("kafka-acls", "Add, list and remove ACLs.", old_names=())
+    one_of(parser, "add", "remove", "list")
     for name in (*RESOURCES, "operation", "principal", "allow-principal", "deny-principal", "allow-host", "deny-host"):
-        made.add_argument(f"--{name}", action="append", default=[], type=_not_empty)
+        parser.add_argument(f"--{name}", action="append", default=[], type=_not_empty)
     for name in ("cluster", "producer", "consumer", "idempotent", "force"):
-        made.add_argument(f"--{name}", action="store_true")
-    made.add_argument("--resource-pattern-type", type=str.lower, choices=PATTERNS, default="literal")
-    asked = made.parse_args(context.args)
-    patterns = list(_patterns(asked))
-    _check(made, asked, patterns)
+        parser.add_argument(f"--{name}", action="store_true")
+    parser.add_argument("--resource-pattern-type", type=str.lower, choices=PATTERNS, default="literal")
+    args = parser.parse_args(context.args)
+    patterns = list(_patterns(args))
+    _check(parser, args, patterns)
     try:
-        acls = [acl for pattern in patterns for acl in _acls(asked, pattern)]
+        acls = [acl for pattern in patterns for acl in _acls(args, pattern)]
     except ValueError as error:
-        made.error(str(error))
-    if asked.add and (reason := why_never_matching(acls)):
-        made.error(reason)
-    if asked.remove and not asked.force:
+        parser.error(str(error))
+    if args.add and (reason := why_never_matching(acls)):
+        parser.error(reason)
+    if args.remove and not args.force:
         what = "the ACLs that match these options" if acls else "all ACLs of these resources"
         if not typer.confirm(f"Are you sure you want to delete {what}?"):
             return
@@ -63,16 +63,16 @@ def kafka_acls(context: typer.Context) -> None:
         from ottla.client.admin import Admin
 
         async with Admin(listeners) as admin:
-            if asked.add:
+            if args.add:
                 await admin.create_acls(acls)
                 _print("Adding ACLs", acls)
-            elif asked.remove:
+            elif args.remove:
                 await admin.delete_acls(acls or patterns)
             else:
-                await _list(admin, patterns or [pb.Acl()], asked.principal)
+                await _list(admin, patterns or [pb.Acl()], args.principal)
         return 0
 
-    perform(asked, work)
+    perform(args, work)
 
 
 def _not_empty(text: str) -> str:
@@ -82,44 +82,44 @@ def _not_empty(text: str) -> str:
     return text.strip()
 
 
-def _patterns(asked: argparse.Namespace) -> Iterator[pb.Acl]:
+def _patterns(args: argparse.Namespace) -> Iterator[pb.Acl]:
     for option, kind in RESOURCES.items():
-        for name in getattr(asked, option.replace("-", "_")):
-            yield pb.Acl(resource_type=kind, resource_name=name, pattern_type=PATTERNS[asked.resource_pattern_type])
-    if asked.cluster or asked.idempotent:
+        for name in getattr(args, option.replace("-", "_")):
+            yield pb.Acl(resource_type=kind, resource_name=name, pattern_type=PATTERNS[args.resource_pattern_type])
+    if args.cluster or args.idempotent:
         kind, literal = pb.ACL_RESOURCE_TYPE_CLUSTER, pb.ACL_PATTERN_TYPE_LITERAL
         yield pb.Acl(resource_type=kind, resource_name=CLUSTER_NAME, pattern_type=literal)
 
 
-def _check(made: Parser, asked: argparse.Namespace, patterns: Sequence[pb.Acl]) -> None:
-    principals = asked.allow_principal or asked.deny_principal
-    has_role = asked.producer or asked.consumer
+def _check(parser: Parser, args: argparse.Namespace, patterns: Sequence[pb.Acl]) -> None:
+    principals = args.allow_principal or args.deny_principal
+    has_role = args.producer or args.consumer
     for is_wrong, reason in (
-        (not asked.list and not patterns, "You must provide at least one resource, such as --topic or --cluster"),
-        (asked.add and not principals, "You must specify one of: --allow-principal, --deny-principal"),
-        (asked.add and asked.resource_pattern_type in ("any", "match"), "--add needs the type literal or prefixed"),
-        (asked.principal and not asked.list, "--principal can only be used with --list"),
-        (asked.list and (principals or has_role or asked.operation), "--list takes only resources and --principal"),
-        ((asked.operation or has_role) and not principals, "An operation or a role needs a principal"),
-        (has_role and (asked.operation or asked.deny_principal), "A role takes no --operation or --deny-principal"),
-        (has_role and not asked.topic, "With --producer or --consumer you must specify a --topic"),
-        (asked.consumer and not asked.group, "With --consumer you must specify a --topic and a --group"),
-        (asked.idempotent and not asked.producer, "The --idempotent option is only available if --producer is set"),
+        (not args.list and not patterns, "You must provide at least one resource, such as --topic or --cluster"),
+        (args.add and not principals, "You must specify one of: --allow-principal, --deny-principal"),
+        (args.add and args.resource_pattern_type in ("any", "match"), "--add needs the type literal or prefixed"),
+        (args.principal and not args.list, "--principal can only be used with --list"),
+        (args.list and (principals or has_role or args.operation), "--list takes only resources and --principal"),
+        ((args.operation or has_role) and not principals, "An operation or a role needs a principal"),
+        (has_role and (args.operation or args.deny_principal), "A role takes no --operation or --deny-principal"),
+        (has_role and not args.topic, "With --producer or --consumer you must specify a --topic"),
+        (args.consumer and not args.group, "With --consumer you must specify a --topic and a --group"),
+        (args.idempotent and not args.producer, "The --idempotent option is only available if --producer is set"),
     ):
         if is_wrong:
-            made.error(reason)
+            parser.error(reason)
 
 
-def _acls(asked: argparse.Namespace, pattern: pb.Acl) -> Iterator[pb.Acl]:
+def _acls(args: argparse.Namespace, pattern: pb.Acl) -> Iterator[pb.Acl]:
     operations = [
-        *(PRODUCER.get(pattern.resource_type, ()) if asked.producer else ()),
-        *(CONSUMER.get(pattern.resource_type, ()) if asked.consumer else ()),
+        *(PRODUCER.get(pattern.resource_type, ()) if args.producer else ()),
+        *(CONSUMER.get(pattern.resource_type, ()) if args.consumer else ()),
     ]
-    if not asked.producer and not asked.consumer:
-        operations = asked.operation or ["all"]
+    if not args.producer and not args.consumer:
+        operations = args.operation or ["all"]
     for principals, hosts, permission in (
-        (asked.allow_principal, asked.allow_host, pb.ACL_PERMISSION_ALLOW),
-        (asked.deny_principal, asked.deny_host, pb.ACL_PERMISSION_DENY),
+        (args.allow_principal, args.allow_host, pb.ACL_PERMISSION_ALLOW),
+        (args.deny_principal, args.deny_host, pb.ACL_PERMISSION_DENY),
     ):
         for principal in principals:
             for operation in dict.fromkeys(map(acl_operation, operations)):
@@ -130,12 +130,12 @@ def _acls(asked: argparse.Namespace, pattern: pb.Acl) -> Iterator[pb.Acl]:
 
 
 async def _list(admin: "Admin", patterns: Sequence[pb.Acl], principals: Sequence[str]) -> None:
-    found = [acl for pattern in patterns for acl in await admin.acls(pattern)]
+    acls = [acl for pattern in patterns for acl in await admin.acls(pattern)]
     if not principals:
-        _print("Current ACLs", found)
+        _print("Current ACLs", acls)
     for principal in principals:
         echo(f"ACLs for principal `{principal}`")
-        _print("Current ACLs", [acl for acl in found if acl.principal == principal])
+        _print("Current ACLs", [acl for acl in acls if acl.principal == principal])
 
 
 def _print(title: str, acls: Sequence[pb.Acl]) -> None:

@@ -6,7 +6,7 @@ import asyncio
 import typer
 
 from ottla.cli import common
-from ottla.cli.kafka.options import client_config, parser
+from ottla.cli.kafka.options import client_config, tool_parser
 from ottla.cli.terminal import echo
 from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.login import logged_in
@@ -17,7 +17,7 @@ from ottla.wire.messages.metadata import MetadataRequest, MetadataResponse, Meta
 
 TIMEOUT_S = 5.0
 METADATA_VERSION = 1
-_FIRST = (
+_API_NAMES = (
     "Produce Fetch ListOffsets Metadata . . . . OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat "
     "LeaveGroup SyncGroup DescribeGroups ListGroups SaslHandshake ApiVersions CreateTopics DeleteTopics "
     "DeleteRecords InitProducerId OffsetForLeaderEpoch AddPartitionsToTxn AddOffsetsToTxn EndTxn WriteTxnMarkers "
@@ -33,24 +33,24 @@ _FIRST = (
     "ReadShareGroupStateSummary StreamsGroupHeartbeat StreamsGroupDescribe DescribeShareGroupOffsets "
     "AlterShareGroupOffsets DeleteShareGroupOffsets"
 )
-NAMES = {key: name for key, name in enumerate(_FIRST.split()) if name != "."}
+NAMES = {key: name for key, name in enumerate(_API_NAMES.split()) if name != "."}
 """The names of Kafka's APIs by their keys."""
 
 
 def kafka_broker_api_versions(context: typer.Context) -> None:
     """List the API versions that the brokers support."""
-    made = parser("kafka-broker-api-versions", "List the API versions that the brokers support.")
-    asked = made.parse_args(context.args)
-    common.run(_print_versions(asked))
+    parser = tool_parser("kafka-broker-api-versions", "List the API versions that the brokers support.")
+    args = parser.parse_args(context.args)
+    common.run(_print_versions(args))
 
 
-async def _print_versions(asked: argparse.Namespace) -> None:
-    COMMAND_CONFIG.set(client_config(asked))
-    for broker in await _brokers(asked.bootstrap_server):
+async def _print_versions(args: argparse.Namespace) -> None:
+    COMMAND_CONFIG.set(client_config(args))
+    for broker in await _brokers(args.bootstrap_server):
         address = f"{broker.host}:{broker.port}"
         async with asyncio.timeout(TIMEOUT_S), logged_in(address) as listener:
-            found = await listener.call(ApiVersionsRequest(), ApiVersionsResponse, 0)
-        ranges = {each.api_key: (each.min_version, each.max_version) for each in found.api_keys}
+            response = await listener.call(ApiVersionsRequest(), ApiVersionsResponse, 0)
+        ranges = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
         lines = [_line(key, ranges.get(key)) for key in sorted(NAMES.keys() | ranges.keys())]
         rack = broker.rack or "null"
         echo(f"{address} (id: {broker.node_id} rack: {rack} isFenced: false) -> (")
@@ -60,11 +60,11 @@ async def _print_versions(asked: argparse.Namespace) -> None:
 async def _brokers(bootstrap: str) -> list[MetadataResponseBroker]:
     """Return the brokers, from the first address that responds. Raises NoBrokerError."""
     silent = []
-    for address in (each.strip() for each in bootstrap.split(",") if each.strip()):
+    for address in (part.strip() for part in bootstrap.split(",") if part.strip()):
         try:
             async with asyncio.timeout(TIMEOUT_S), logged_in(address) as listener:
-                found = await listener.call(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
-                return sorted(found.brokers, key=lambda each: each.node_id)
+                metadata = await listener.call(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
+                return sorted(metadata.brokers, key=lambda broker: broker.node_id)
         except (OSError, WireError, EOFError, ValueError) as error:
             silent.append(f"{address}: {str(error) or type(error).__name__}")
     raise NoBrokerError(f"no Kafka listener responds ({'; '.join(silent)})")

@@ -13,16 +13,16 @@ if TYPE_CHECKING:
 AUTO_CREATE = "auto.create.topics.enable"
 
 
-async def make_missing(listeners: str, topic: str) -> None:
+async def create_if_missing(listeners: str, topic: str) -> None:
     """Create a missing topic if the brokers allow it. Raises BrokerError, NoBrokerError."""
     from ottla.client.admin import Admin
     from ottla.v1 import admin_pb2 as pb
 
     async with Admin(listeners) as admin:
-        if await _is_there(admin, topic):
+        if await _exists(admin, topic):
             return
         cluster = await admin.configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER))
-        if any(each.name == AUTO_CREATE and each.value == "true" for each in cluster):
+        if any(entry.name == AUTO_CREATE and entry.value == "true" for entry in cluster):
             try:
                 await admin.create_topic(topic)
             except BrokerError as error:
@@ -30,7 +30,7 @@ async def make_missing(listeners: str, topic: str) -> None:
                     raise
 
 
-async def _is_there(admin: "Admin", topic: str) -> bool:
+async def _exists(admin: "Admin", topic: str) -> bool:
     try:
         await admin.topics([topic])
     except BrokerError as error:

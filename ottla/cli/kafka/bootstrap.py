@@ -22,28 +22,28 @@ async def grpc_listeners(bootstrap: str) -> str:
 
     Raises NoBrokerError if none responds.
     """
-    found: list[str] = []
+    addresses: list[str] = []
     silent: list[str] = []
-    for address in (each.strip() for each in bootstrap.split(",") if each.strip()):
+    for address in (part.strip() for part in bootstrap.split(",") if part.strip()):
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                found.append(await _ask(address))
+                addresses.append(await _resolve(address))
         except (ConnectionResetError, BrokenPipeError, ssl.SSLError):
             # A gRPC listener with TLS ends connections that do not announce HTTP/2.
-            found.append(address)
+            addresses.append(address)
         except OSError as error:
             silent.append(f"{address}: {error.strerror or error}")
         except (WireError, TimeoutError, asyncio.IncompleteReadError, struct.error, ValueError):
-            found.append(address)
-    if not found:
+            addresses.append(address)
+    if not addresses:
         raise NoBrokerError(f"no broker responds ({'; '.join(silent)})")
-    return ",".join(found)
+    return ",".join(addresses)
 
 
-async def _ask(address: str) -> str:
+async def _resolve(address: str) -> str:
     async with logged_in(address) as listener:
         metadata = await listener.call(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
-        found = await grpc_address(listener, metadata.brokers)
-    if not found:
+        resolved = await grpc_address(listener, metadata.brokers)
+    if not resolved:
         raise NoBrokerError(f"{address} is a Kafka broker, not an Ottla node: use Kafka's own tools")
-    return found
+    return resolved

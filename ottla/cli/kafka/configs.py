@@ -9,7 +9,7 @@ import typer
 
 from ottla.cli.kafka import quotas, scram
 from ottla.cli.kafka.entities import BROKERS, CLIENT_METRICS, GROUPS, TOPICS, Entities, add_options, entities
-from ottla.cli.kafka.options import Parser, one_of, parser, perform
+from ottla.cli.kafka.options import Parser, one_of, perform, tool_parser
 from ottla.cli.terminal import as_line, echo
 from ottla.client.security.passwords import MECHANISMS
 
@@ -40,65 +40,65 @@ _COMMA, _EQUALS = re.compile("," + _OUTSIDE), re.compile(r"\s*=\s*" + _OUTSIDE)
 
 def kafka_configs(context: typer.Context) -> None:
     """Show and change settings and quotas."""
-    made = parser(
+    parser = tool_parser(
         "kafka-configs",
         "Show and change settings of topics, brokers, groups and client metrics, and quotas of clients and users.",
     )
-    one_of(made, "describe", "alter")
-    add_options(made)
-    made.add_argument("--all", action="store_true")
-    made.add_argument("--add-config", metavar="KEY=VALUE,KEY=[A,B]")
-    made.add_argument("--delete-config", metavar="KEY,KEY")
-    asked = made.parse_args(context.args)
-    wanted = entities(made, asked)
-    if asked.alter and not (asked.add_config or asked.delete_config):
-        made.error("At least one of --add-config or --delete-config must be specified with --alter")
-    if asked.describe and (asked.add_config or asked.delete_config):
-        made.error("--describe can't be used with --add-config or --delete-config")
-    added = _added(made, asked.add_config or "")
-    perform(asked, lambda listeners: _work(listeners, wanted, asked, added))
+    one_of(parser, "describe", "alter")
+    add_options(parser)
+    parser.add_argument("--all", action="store_true")
+    parser.add_argument("--add-config", metavar="KEY=VALUE,KEY=[A,B]")
+    parser.add_argument("--delete-config", metavar="KEY,KEY")
+    args = parser.parse_args(context.args)
+    selection = entities(parser, args)
+    if args.alter and not (args.add_config or args.delete_config):
+        parser.error("At least one of --add-config or --delete-config must be specified with --alter")
+    if args.describe and (args.add_config or args.delete_config):
+        parser.error("--describe can't be used with --add-config or --delete-config")
+    added = _added(parser, args.add_config or "")
+    perform(args, lambda listeners: _work(listeners, selection, args, added))
 
 
-async def _work(listeners: str, wanted: Entities, asked: argparse.Namespace, added: Mapping[str, str]) -> int:
+async def _work(listeners: str, selection: Entities, args: argparse.Namespace, added: Mapping[str, str]) -> int:
     from ottla.client.admin import Admin
 
-    deleted = [each.strip() for each in (asked.delete_config or "").split(",") if each.strip()]
+    deleted = [key.strip() for key in (args.delete_config or "").split(",") if key.strip()]
     async with Admin(listeners) as admin:
         if not MECHANISMS.keys().isdisjoint((*added, *deleted)):
-            return await scram.alter(admin, wanted, added, deleted)
-        if wanted.kind in quotas.KINDS:
-            if asked.alter:
-                return await quotas.alter(admin, wanted, added, deleted)
-            code = await quotas.describe(admin, wanted)
-            await scram.describe(admin, wanted)
+            return await scram.alter(admin, selection, added, deleted)
+        if selection.kind in quotas.KINDS:
+            if args.alter:
+                return await quotas.alter(admin, selection, added, deleted)
+            code = await quotas.describe(admin, selection)
+            await scram.describe(admin, selection)
             return code
-        if asked.alter:
-            return await _alter(admin, wanted, added, deleted)
-        return await _describe(admin, wanted, everything=asked.all)
+        if args.alter:
+            return await _alter(admin, selection, added, deleted)
+        return await _describe(admin, selection, everything=args.all)
 
 
-async def _alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
-    resource = _resource(wanted.kind, wanted.name or "")
+async def _alter(admin: "Admin", selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
+    resource = _resource(selection.kind, selection.name or "")
     await admin.alter_configs(resource, set_=added, unset=deleted)
-    echo(wanted.completed)
+    echo(selection.completed)
     return 0
 
 
-async def _describe(admin: "Admin", wanted: Entities, *, everything: bool) -> int:
-    kind, name = wanted.kind, wanted.name
+async def _describe(admin: "Admin", selection: Entities, *, everything: bool) -> int:
+    kind, name = selection.kind, selection.name
     known = await _known(admin, kind) if name is None or (name and not everything) else []
     if name and not everything and name not in known:
         echo(f"The {kind[:-1]} '{name}' doesn't exist and doesn't have dynamic config.")
         return 0
-    for each in known if name is None else [name]:
-        found = await admin.configs(_resource(kind, each))
-        if each:
+    for entity in known if name is None else [name]:
+        entries = await admin.configs(_resource(kind, entity))
+        if entity:
             what = "All" if everything else "Dynamic"
-            echo(f"{what} configs for {kind[:-1]} {as_line(str(each))} are:")
+            echo(f"{what} configs for {kind[:-1]} {as_line(str(entity))} are:")
         else:
             echo(f"Default configs for {kind} in the cluster are:")
-        own = OWN_SOURCES[kind] if each else "cluster"
-        for entry in sorted(found, key=lambda one: one.name):
+        own = OWN_SOURCES[kind] if entity else "cluster"
+        for entry in sorted(entries, key=lambda config: config.name):
             if everything or _source(entry.source) == own:
                 echo(_line(entry))
     return 0
@@ -110,7 +110,7 @@ async def _known(admin: "Admin", kind: str) -> list[str]:
     """
     names = await admin.config_resources(_resource(kind, "").type)
     if kind == GROUPS:
-        return sorted({*names, *(each.group_id for each in await admin.groups())})
+        return sorted({*names, *(group.group_id for group in await admin.groups())})
     return [*names, ""] if kind == BROKERS else names
 
 
@@ -121,7 +121,9 @@ def _resource(kind: str, name: str) -> "pb.ConfigResource":
 
 
 def _line(entry: "pb.ConfigEntry") -> str:
-    places = ", ".join(f"{SOURCES[_source(each.source)]}:{each.name}={each.value}" for each in entry.synonyms)
+    places = ", ".join(
+        f"{SOURCES[_source(synonym.source)]}:{synonym.name}={synonym.value}" for synonym in entry.synonyms
+    )
     return f"  {entry.name}={entry.value} sensitive=false synonyms={{{places}}}"
 
 
@@ -131,15 +133,17 @@ def _source(number: "pb.ConfigSource.ValueType") -> str:
     return pb.ConfigSource.Name(number).removeprefix("CONFIG_SOURCE_").lower()
 
 
-def _added(made: Parser, text: str) -> dict[str, str]:
-    found = {}
-    for entry in _COMMA.split(text) if text else ():
+def _added(parser: Parser, text: str) -> dict[str, str]:
+    if not text:
+        return {}
+    configs = {}
+    for entry in _COMMA.split(text):
         key, *values = _EQUALS.split(entry)
         if len(values) != 1:
             shown = "with a password" if "password" in text else repr(entry)
-            made.error(
+            parser.error(
                 f"Invalid entity config {shown}: all configs to be added must be in the format "
                 '"key=val" or "key=[val1,val2]" to group values which contain commas.'
             )
-        found[key.strip()] = re.sub(r"[\[\]]", "", values[0]).strip()
-    return found
+        configs[key.strip()] = re.sub(r"[\[\]]", "", values[0]).strip()
+    return configs

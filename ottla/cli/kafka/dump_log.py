@@ -12,7 +12,7 @@ from ottla.cli import common
 from ottla.cli.kafka import transaction_json
 from ottla.cli.kafka.group_json import key_and_value
 from ottla.cli.kafka.metadata_json import entry, has_secrets
-from ottla.cli.kafka.options import IGNORED, Parser, last_word
+from ottla.cli.kafka.options import IGNORED, Parser, simple_class_name
 from ottla.cli.terminal import write_data
 from ottla.errors import OttlaError
 from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers, validate_batch
@@ -23,7 +23,7 @@ from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 
 ABOUT = "Print the contents of a partition's files. Needs no node."
-EVERYTHING = 2**31 - 1
+NO_LIMIT = 2**31 - 1
 BASE_DIGITS = 20
 """The length of the first offset, with which segment names begin in Kafka and Ottla."""
 DECODERS = ("StringDecoder",)
@@ -35,30 +35,30 @@ class NotASegmentError(OttlaError):
 
 def kafka_dump_log(context: typer.Context) -> None:
     """Print the contents of a partition's files."""
-    made = Parser("ottla kafka-dump-log", description=ABOUT, allow_abbrev=False)
-    made.add_argument("--files", required=True, metavar="FILE,FILE", help=".log, .index, .timeindex")
-    made.add_argument("--print-data-log", action="store_true", help="Also print keys and values.")
-    made.add_argument("--deep-iteration", action="store_true", help="Print each record, not only batches.")
-    made.add_argument("--skip-record-metadata", action="store_true")
-    made.add_argument("--offsets-decoder", action="store_true", help="For __consumer_offsets.")
-    made.add_argument("--transaction-log-decoder", action="store_true", help="For __transaction_state.")
-    made.add_argument("--cluster-metadata-decoder", action="store_true", help="For __cluster_metadata.")
-    made.add_argument("--max-bytes", type=int, default=EVERYTHING, help="Of each .log file.")
-    made.add_argument("--index-sanity-check", action="store_true")
-    made.add_argument("--verify-index-only", action="store_true")
+    parser = Parser("ottla kafka-dump-log", description=ABOUT, allow_abbrev=False)
+    parser.add_argument("--files", required=True, metavar="FILE,FILE", help=".log, .index, .timeindex")
+    parser.add_argument("--print-data-log", action="store_true", help="Also print keys and values.")
+    parser.add_argument("--deep-iteration", action="store_true", help="Print each record, not only batches.")
+    parser.add_argument("--skip-record-metadata", action="store_true")
+    parser.add_argument("--offsets-decoder", action="store_true", help="For __consumer_offsets.")
+    parser.add_argument("--transaction-log-decoder", action="store_true", help="For __transaction_state.")
+    parser.add_argument("--cluster-metadata-decoder", action="store_true", help="For __cluster_metadata.")
+    parser.add_argument("--max-bytes", type=int, default=NO_LIMIT, help="Of each .log file.")
+    parser.add_argument("--index-sanity-check", action="store_true")
+    parser.add_argument("--verify-index-only", action="store_true")
     for side in ("key", "value"):
-        made.add_argument(f"--{side}-decoder-class", default=DECODERS[0])
-    made.add_argument("--max-message-size", type=int, help=IGNORED)
-    asked = made.parse_args(context.args)
+        parser.add_argument(f"--{side}-decoder-class", default=DECODERS[0])
+    parser.add_argument("--max-message-size", type=int, help=IGNORED)
+    args = parser.parse_args(context.args)
     for side in ("key", "value"):
-        given = getattr(asked, f"{side}_decoder_class")
-        last_word(made, f"--{side}-decoder-class", given, DECODERS)
-    common.guarded(lambda: _dump(asked))
+        given = getattr(args, f"{side}_decoder_class")
+        simple_class_name(parser, f"--{side}-decoder-class", given, DECODERS)
+    common.guarded(lambda: _dump(args))
 
 
-def _dump(asked: argparse.Namespace) -> None:
-    dump = Dump(asked)
-    for name in asked.files.split(","):
+def _dump(args: argparse.Namespace) -> None:
+    dump = Dump(args)
+    for name in args.files.split(","):
         path = Path(name.strip())
         print(f"Dumping {path}")
         if path.suffix == ".log" or path.name.endswith(".log.new"):
@@ -69,49 +69,49 @@ def _dump(asked: argparse.Namespace) -> None:
             dump.time_index(path)
         else:
             print(f"Ignoring unknown file {path}")
-    dump.tell_gaps()
+    dump.print_gaps()
     sys.stdout.flush()
 
 
 class Dump:
     """Prints files one by one. Gaps between offsets are reported at the end, as in Kafka."""
 
-    def __init__(self, asked: argparse.Namespace) -> None:
-        self._asked = asked
-        decoders = asked.offsets_decoder, asked.transaction_log_decoder, asked.cluster_metadata_decoder
-        self._with_data = asked.print_data_log or any(decoders)
-        self._deep = asked.deep_iteration or self._with_data
+    def __init__(self, args: argparse.Namespace) -> None:
+        self._args = args
+        decoders = args.offsets_decoder, args.transaction_log_decoder, args.cluster_metadata_decoder
+        self._with_data = args.print_data_log or any(decoders)
+        self._deep = args.deep_iteration or self._with_data
         self._gaps: dict[Path, list[tuple[int, int]]] = {}
 
     def log(self, path: Path) -> None:
         """Print a segment. Raises OSError, or ValueError for a name without an offset."""
         print(f"Log starting offset: {_base(path)}")
-        data = _mapped(path)[: self._asked.max_bytes]
+        data = _mapped(path)[: self._args.max_bytes]
         valid, last = 0, -1
         for position, header in _batches(data):
-            whole = data[position : position + header.size]
-            print(_batch(position, header, is_valid=_is_valid(whole)))
+            batch = data[position : position + header.size]
+            print(_batch(position, header, is_valid=_is_valid(batch)))
             valid = position + header.size
             if self._deep:
-                last = self._records(path, header, whole, last)
-        if valid < len(data) and self._asked.max_bytes == EVERYTHING:
+                last = self._records(path, header, batch, last)
+        if valid < len(data) and self._args.max_bytes == NO_LIMIT:
             print(f"Found {len(data) - valid} invalid bytes at the end of {path.name}")
 
-    def _records(self, path: Path, header: BatchHeader, whole: memoryview, last: int) -> int:
+    def _records(self, path: Path, header: BatchHeader, batch: memoryview, last: int) -> int:
         try:
-            unpacked = decompress(codec(header.compression), whole[HEADER_BYTES:])
+            unpacked = decompress(codec(header.compression), batch[HEADER_BYTES:])
             for record in decode_records(header, unpacked):
                 if record.offset != last + 1:
                     self._gaps.setdefault(path, []).append((last, record.offset))
                 last = record.offset
-                write_data(f"|{self._record(header, record, marker_at(whole, 0, header))}\n")
+                write_data(f"|{self._record(header, record, marker_at(batch, 0, header))}\n")
         except OttlaError as error:
             print(f"| the records cannot be read: {error}")
         return last
 
     def _record(self, header: BatchHeader, record: Record, marker: Marker | None) -> str:
         details = ""
-        if not self._asked.skip_record_metadata:
+        if not self._args.skip_record_metadata:
             sequence = -1
             if header.base_sequence >= 0:
                 sequence = header.base_sequence + record.offset - header.base_offset & 0x7FFFFFFF
@@ -126,11 +126,11 @@ class Dump:
         if not self._with_data or marker is not None:
             return details
         key, value = _text(record.key), _text(record.value)
-        if self._asked.offsets_decoder and record.key is not None:
+        if self._args.offsets_decoder and record.key is not None:
             key, value = key_and_value(record.key, record.value) or (key, value)
-        if self._asked.transaction_log_decoder and record.key is not None:
+        if self._args.transaction_log_decoder and record.key is not None:
             key, value = transaction_json.key_and_value(record.key, record.value)
-        if record.value and (self._asked.cluster_metadata_decoder or has_secrets(record.value)):
+        if record.value and (self._args.cluster_metadata_decoder or has_secrets(record.value)):
             value = entry(record.value)
         details += "" if key is None else f" key: {key}"
         return details + ("" if value is None else f" payload: {value}")
@@ -138,14 +138,14 @@ class Dump:
     def index(self, path: Path) -> None:
         """Print an offset index. Raises OSError, UnreadableFileError."""
         log = _mapped(path.with_suffix(".log"))
-        found = OffsetIndex.decode(_base(path), path.read_bytes(), len(log))
-        if self._asked.index_sanity_check:
+        index = OffsetIndex.decode(_base(path), path.read_bytes(), len(log))
+        if self._args.index_sanity_check:
             print(f"{path} passed sanity check.")
             return
         wrong = []
-        for number in range(len(found)):
-            offset, position = found.entry(number)
-            if not self._asked.verify_index_only:
+        for number in range(len(index)):
+            offset, position = index.entry(number)
+            if not self._args.verify_index_only:
                 print(f"offset: {offset} position: {position}")
             there = next((header.base_offset for _, header in _batches(log[position:])), -1)
             if there != offset:
@@ -155,15 +155,15 @@ class Dump:
 
     def time_index(self, path: Path) -> None:
         """Print a time index. Raises OSError, UnreadableFileError."""
-        found = TimeIndex.decode(_base(path), path.read_bytes())
-        if self._asked.index_sanity_check:
+        index = TimeIndex.decode(_base(path), path.read_bytes())
+        if self._args.index_sanity_check:
             print(f"{path} passed sanity check.")
-        elif not self._asked.verify_index_only:
-            for number in range(len(found)):
-                timestamp, offset = found.entry(number)
+        elif not self._args.verify_index_only:
+            for number in range(len(index)):
+                timestamp, offset = index.entry(number)
                 print(f"timestamp: {timestamp} offset: {offset}")
 
-    def tell_gaps(self) -> None:
+    def print_gaps(self) -> None:
         """Report gaps between offsets, which compaction leaves."""
         for path, pairs in self._gaps.items():
             print(f"Non-consecutive offsets in {path}")
@@ -196,9 +196,9 @@ def _batches(data: memoryview) -> Iterator[tuple[int, BatchHeader]]:
         return
 
 
-def _is_valid(whole: memoryview) -> bool:
+def _is_valid(batch: memoryview) -> bool:
     try:
-        validate_batch(whole)
+        validate_batch(batch)
     except OttlaError:
         return False
     return True

@@ -46,66 +46,68 @@ class Entities(NamedTuple):
         return f"Completed updating default config for {self.kind} in the cluster."
 
 
-def add_options(made: argparse.ArgumentParser) -> None:
+def add_options(parser: argparse.ArgumentParser) -> None:
     """Add both forms of entity options. The order of --entity-name and --entity-default matters."""
-    made.add_argument(
+    parser.add_argument(
         "--entity-type",
         action="append",
         default=[],
         metavar="TYPE",
         help=f"{', '.join(KINDS)}; users and clients can be combined.",
     )
-    made.add_argument("--entity-name", dest="names", action="append", default=[])
-    made.add_argument("--entity-default", dest="names", action="append_const", const="")
+    parser.add_argument("--entity-name", dest="names", action="append", default=[])
+    parser.add_argument("--entity-default", dest="names", action="append_const", const="")
     for flag in FLAGS:
-        made.add_argument(_option(flag), action="append")
+        parser.add_argument(_option(flag), action="append")
     for flag in DEFAULT_FLAGS:
-        made.add_argument(_option(flag), action="store_true")
+        parser.add_argument(_option(flag), action="store_true")
 
 
-def entities(made: Parser, asked: argparse.Namespace) -> Entities:
+def entities(parser: Parser, args: argparse.Namespace) -> Entities:
     """Return the named entities. Exits with usage help if they violate Kafka's rules."""
-    given = vars(asked)
+    given = vars(args)
     flags = [flag for flag in FLAGS if given[flag] is not None]
     defaults = [flag for flag in DEFAULT_FLAGS if given[flag]]
     for flag in flags:
         if len(given[flag]) > 1:
-            made.error(f"Found multiple arguments for option {_option(flag)[2:]}")
-    kinds = (*asked.entity_type, *(FLAGS[flag] for flag in flags), *(DEFAULT_FLAGS[flag] for flag in defaults))
-    _check_kinds(made, kinds)
-    if (asked.entity_type or asked.names) and (flags or defaults):
-        made.error("--entity-{type,name,default} should not be used in conjunction with specific entity flags")
-    names = (*asked.names, *(given[flag][0] for flag in flags), *("" for _ in defaults))
-    found = Entities(kinds, names)
-    _check_names(made, found, alter=asked.alter)
-    return found
+            parser.error(f"Found multiple arguments for option {_option(flag)[2:]}")
+    kinds = (*args.entity_type, *(FLAGS[flag] for flag in flags), *(DEFAULT_FLAGS[flag] for flag in defaults))
+    _check_kinds(parser, kinds)
+    if (args.entity_type or args.names) and (flags or defaults):
+        parser.error("--entity-{type,name,default} should not be used in conjunction with specific entity flags")
+    names = (*args.names, *(given[flag][0] for flag in flags), *("" for _ in defaults))
+    selection = Entities(kinds, names)
+    _check_names(parser, selection, alter=args.alter)
+    return selection
 
 
-def _check_kinds(made: Parser, kinds: tuple[str, ...]) -> None:
-    twice = sorted({each for each in kinds if kinds.count(each) > 1})
+def _check_kinds(parser: Parser, kinds: tuple[str, ...]) -> None:
+    twice = sorted({kind for kind in kinds if kinds.count(kind) > 1})
     if twice:
-        made.error(f"Duplicate entity type(s) specified: {','.join(twice)}")
-    for each in kinds:
-        if each not in KINDS:
-            made.error(f"Invalid entity type {each}, the entity type must be one of {', '.join(KINDS)}")
+        parser.error(f"Duplicate entity type(s) specified: {','.join(twice)}")
+    for kind in kinds:
+        if kind not in KINDS:
+            parser.error(f"Invalid entity type {kind}, the entity type must be one of {', '.join(KINDS)}")
     if not kinds:
-        made.error("At least one entity type must be specified")
+        parser.error("At least one entity type must be specified")
     if len(kinds) > 1 and set(kinds) != {USERS, CLIENTS}:
-        made.error(f"Only '{USERS}' and '{CLIENTS}' entity types may be specified together")
+        parser.error(f"Only '{USERS}' and '{CLIENTS}' entity types may be specified together")
 
 
-def _check_names(made: Parser, found: Entities, *, alter: bool) -> None:
-    with_default = found.kind in WITH_DEFAULT
-    if not with_default and alter and not any(found.names):
-        made.error(f"An entity name must be specified with --alter of {found.kind}")
-    if not with_default and "" in found.names:
-        made.error(f"--entity-default must not be specified with --describe of {found.kind}")
-    if alter and not found.names:
-        made.error("An entity-name or default entity must be specified with --alter of users, clients, brokers or ips")
-    if len(found.names) > len(found.kinds):
-        made.error("More entity names specified than entity types")
-    if alter and len(found.names) < len(found.kinds):
-        made.error("An entity name must be specified for every entity type")
+def _check_names(parser: Parser, selection: Entities, *, alter: bool) -> None:
+    with_default = selection.kind in WITH_DEFAULT
+    if not with_default and alter and not any(selection.names):
+        parser.error(f"An entity name must be specified with --alter of {selection.kind}")
+    if not with_default and "" in selection.names:
+        parser.error(f"--entity-default must not be specified with --describe of {selection.kind}")
+    if alter and not selection.names:
+        parser.error(
+            "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips"
+        )
+    if len(selection.names) > len(selection.kinds):
+        parser.error("More entity names specified than entity types")
+    if alter and len(selection.names) < len(selection.kinds):
+        parser.error("An entity name must be specified for every entity type")
 
 
 def _option(flag: str) -> str:

@@ -20,13 +20,13 @@ _OF_MEMBERS: dict[str, type[KafkaMessage]] = {
 
 def key_and_value(key: bytes, value: bytes | None) -> tuple[str, str] | None:
     """Return key and value as JSON, or None for an unknown type. Raises DamagedGroupRecordError."""
-    found = decode_record(key, value)
-    if found is None:
+    record = decode_record(key, value)
+    if record is None:
         return None
-    written_key = _written("type", int.from_bytes(key[:2]), found.key)
-    if value is None or found.value is None:
+    written_key = _written("type", int.from_bytes(key[:2]), record.key)
+    if value is None or record.value is None:
         return written_key, "null"
-    return written_key, _written("version", int.from_bytes(value[:2]), found.value)
+    return written_key, _written("version", int.from_bytes(value[:2]), record.value)
 
 
 def _written(what: str, number: int, message: KafkaMessage) -> str:
@@ -35,7 +35,7 @@ def _written(what: str, number: int, message: KafkaMessage) -> str:
 
 
 def _fields(message: KafkaMessage, version: int) -> dict[str, Any]:
-    found = {}
+    fields = {}
     for field in message.FIELDS:
         if field.since <= version <= field.until:
             value = getattr(message, field.name)
@@ -43,15 +43,15 @@ def _fields(message: KafkaMessage, version: int) -> dict[str, Any]:
                 # Kafka's tool leaves it out, too.
                 continue
             if isinstance(message, MemberMetadata) and field.name in _OF_MEMBERS:
-                found[_camel(field.name)] = _protocol(_OF_MEMBERS[field.name], value)
+                fields[_camel(field.name)] = _protocol(_OF_MEMBERS[field.name], value)
             else:
-                found[_camel(field.name)] = _value(field, value, version)
-    return found
+                fields[_camel(field.name)] = _value(field, value, version)
+    return fields
 
 
 def _value(field: Field, value: Any, version: int) -> Any:
     if field.array and value is not None:
-        return [_value(field._replace(array=False), each, version) for each in value]
+        return [_value(field._replace(array=False), item, version) for item in value]
     plain: Callable[[Any], Any] | None = _PLAIN.get(type(value))
     if plain is not None:
         return plain(value)
@@ -79,4 +79,4 @@ _PLAIN: dict[type, Callable[[Any], Any]] = {bytes: _base64, UUID: _uuid}
 
 def _camel(name: str) -> str:
     first, *others = name.split("_")
-    return first + "".join(each.capitalize() for each in others)
+    return first + "".join(word.capitalize() for word in others)

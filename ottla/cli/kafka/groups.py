@@ -8,7 +8,7 @@ from typing import Any
 import typer
 
 from ottla.cli.groups import STATES, TYPES
-from ottla.cli.kafka.options import IGNORED, one_of, parser, perform
+from ottla.cli.kafka.options import IGNORED, one_of, perform, tool_parser
 from ottla.cli.terminal import as_line, echo, write_data
 
 SCENARIOS = ("to-earliest", "to-latest", "to-current")
@@ -16,65 +16,65 @@ SCENARIOS = ("to-earliest", "to-latest", "to-current")
 
 def kafka_consumer_groups(context: typer.Context) -> None:
     """List, describe and delete groups, and reset their offsets."""
-    made = parser("kafka-consumer-groups", "List, describe and delete groups, and reset their offsets.")
-    one_of(made, "list", "describe", "delete", "reset-offsets", "delete-offsets")
-    made.add_argument("--group", action="append", default=[])
-    made.add_argument("--all-groups", action="store_true")
-    made.add_argument("--topic", action="append", default=[], metavar="TOPIC[:0,1]")
+    parser = tool_parser("kafka-consumer-groups", "List, describe and delete groups, and reset their offsets.")
+    one_of(parser, "list", "describe", "delete", "reset-offsets", "delete-offsets")
+    parser.add_argument("--group", action="append", default=[])
+    parser.add_argument("--all-groups", action="store_true")
+    parser.add_argument("--topic", action="append", default=[], metavar="TOPIC[:0,1]")
     for flag in ("all-topics", "members", "offsets", "verbose", "dry-run", "execute", "export"):
-        made.add_argument(f"--{flag}", action="store_true")
-    made.add_argument("--state", nargs="?", const="", default=None)
-    made.add_argument("--type", nargs="?", const="", default=None)
-    made.add_argument("--timeout", help=IGNORED)
+        parser.add_argument(f"--{flag}", action="store_true")
+    parser.add_argument("--state", nargs="?", const="", default=None)
+    parser.add_argument("--type", nargs="?", const="", default=None)
+    parser.add_argument("--timeout", help=IGNORED)
     for flag in SCENARIOS:
-        made.add_argument(f"--{flag}", action="store_true")
-    made.add_argument("--to-offset", type=int)
-    made.add_argument("--shift-by", type=int)
-    made.add_argument("--to-datetime", default="")
-    made.add_argument("--by-duration", default="")
-    made.add_argument("--from-file", type=Path)
-    asked = made.parse_args(context.args)
-    for name, words, known in (("state", _words(asked.state), STATES), ("type", _words(asked.type), TYPES)):
-        if not {each.lower() for each in words} <= {each.lower() for each in known}:
-            made.error(f"Invalid {name} list '{getattr(asked, name)}'. Valid {name}s are: {', '.join(known)}")
-    if not asked.list and not asked.group and not asked.all_groups:
-        made.error("--group or --all-groups is needed")
-    work = _list if asked.list else _describe if asked.describe else _delete if asked.delete else _delete_offsets
-    if asked.reset_offsets:
+        parser.add_argument(f"--{flag}", action="store_true")
+    parser.add_argument("--to-offset", type=int)
+    parser.add_argument("--shift-by", type=int)
+    parser.add_argument("--to-datetime", default="")
+    parser.add_argument("--by-duration", default="")
+    parser.add_argument("--from-file", type=Path)
+    args = parser.parse_args(context.args)
+    for name, words, known in (("state", _words(args.state), STATES), ("type", _words(args.type), TYPES)):
+        if not {word.lower() for word in words} <= {word.lower() for word in known}:
+            parser.error(f"Invalid {name} list '{getattr(args, name)}'. Valid {name}s are: {', '.join(known)}")
+    if not args.list and not args.group and not args.all_groups:
+        parser.error("--group or --all-groups is needed")
+    work = _list if args.list else _describe if args.describe else _delete if args.delete else _delete_offsets
+    if args.reset_offsets:
         try:
-            wanted = _requested_reset(asked)
+            request = _requested_reset(args)
         except typer.BadParameter as error:
-            made.error(f"{error.param_hint or '--reset-offsets'}: {error.message}")
-        _reset(asked, wanted)
+            parser.error(f"{error.param_hint or '--reset-offsets'}: {error.message}")
+        _reset(args, request)
     else:
-        perform(asked, lambda listeners: work(listeners, asked))
+        perform(args, lambda listeners: work(listeners, args))
 
 
-async def _list(listeners: str, asked: argparse.Namespace) -> int:
+async def _list(listeners: str, args: argparse.Namespace) -> int:
     from ottla.client.admin import Admin
 
     async with Admin(listeners) as admin:
-        found = await admin.groups(_words(asked.state), _words(asked.type))
-    if asked.state is None and asked.type is None:
-        for each in found:
-            echo(as_line(each.group_id))
+        groups = await admin.groups(_words(args.state), _words(args.type))
+    if args.state is None and args.type is None:
+        for group in groups:
+            echo(as_line(group.group_id))
         return 0
-    heads = ["GROUP"] + ["TYPE"] * (asked.type is not None) + ["STATE"] * (asked.state is not None)
+    heads = ["GROUP"] + ["TYPE"] * (args.type is not None) + ["STATE"] * (args.state is not None)
     _columns(
         heads,
         [
             [
-                each.group_id,
-                *([each.type.capitalize()] * (asked.type is not None)),
-                *([each.state] * (asked.state is not None)),
+                group.group_id,
+                *([group.type.capitalize()] * (args.type is not None)),
+                *([group.state] * (args.state is not None)),
             ]
-            for each in found
+            for group in groups
         ],
     )
     return 0
 
 
-async def _describe(listeners: str, asked: argparse.Namespace) -> int:
+async def _describe(listeners: str, args: argparse.Namespace) -> int:
     from ottla.cli.groups import now_ms
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
@@ -83,7 +83,7 @@ async def _describe(listeners: str, asked: argparse.Namespace) -> int:
 
     code = 0
     async with Admin(listeners) as admin:
-        for name in asked.group or [each.group_id for each in await admin.groups()]:
+        for name in args.group or [group.group_id for group in await admin.groups()]:
             try:
                 facts = await survey(admin, name, now_ms())
             except BrokerError as error:
@@ -94,23 +94,23 @@ async def _describe(listeners: str, asked: argparse.Namespace) -> int:
                 continue
             if not facts.members:
                 echo(f"\nConsumer group '{as_line(name)}' has no active members.", err=True)
-            _show(facts, asked)
+            _show(facts, args)
     return code
 
 
-def _show(facts: Any, asked: argparse.Namespace) -> None:
+def _show(facts: Any, args: argparse.Namespace) -> None:
     echo("")
-    if asked.state is not None:
+    if args.state is not None:
         _columns(
             ("GROUP", "COORDINATOR (ID)", "ASSIGNMENT-STRATEGY", "STATE", "#MEMBERS"),
             [(facts.group_id, f"({facts.coordinator})", facts.assignor or "-", facts.state, len(facts.members))],
         )
-    elif asked.members:
+    elif args.members:
         _columns(
             ("GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID", "#PARTITIONS"),
             [
-                (facts.group_id, each.member_id, each.host, each.client_id, len(each.partitions))
-                for each in facts.members
+                (facts.group_id, member.member_id, member.host, member.client_id, len(member.partitions))
+                for member in facts.members
             ],
         )
     else:
@@ -122,23 +122,23 @@ def _show(facts: Any, asked: argparse.Namespace) -> None:
             [
                 (
                     facts.group_id,
-                    *each.where,
-                    each.committed if each.committed >= 0 else "-",
-                    each.end if each.end >= 0 else "-",
-                    "-" if each.lag is None else each.lag,
+                    *partition.where,
+                    partition.committed if partition.committed >= 0 else "-",
+                    partition.end if partition.end >= 0 else "-",
+                    "-" if partition.lag is None else partition.lag,
                     *(
-                        (each.member.member_id, each.member.host, each.member.client_id)
-                        if each.member
+                        (partition.member.member_id, partition.member.host, partition.member.client_id)
+                        if partition.member
                         else ("-", "-", "-")
                     ),
                 )
-                for each in facts.partitions
+                for partition in facts.partitions
             ],
         )
 
 
 def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-    lines = [list(heads), *([as_line(str(each)) for each in row] for row in rows)]
+    lines = [list(heads), *([as_line(str(cell)) for cell in row] for row in rows)]
     widths = [
         max(10 if head == "PARTITION" else 15, *(len(line[column]) for line in lines))
         for column, head in enumerate(heads)
@@ -148,14 +148,14 @@ def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
         echo(" ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)))
 
 
-async def _delete(listeners: str, asked: argparse.Namespace) -> int:
+async def _delete(listeners: str, args: argparse.Namespace) -> int:
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
 
     failed: list[str] = []
     done: list[str] = []
     async with Admin(listeners) as admin:
-        for name in asked.group or [each.group_id for each in await admin.groups()]:
+        for name in args.group or [group.group_id for group in await admin.groups()]:
             try:
                 await admin.delete_group(name)
                 done.append(f"'{as_line(name)}'")
@@ -168,19 +168,20 @@ async def _delete(listeners: str, asked: argparse.Namespace) -> int:
     return bool(failed)
 
 
-async def _delete_offsets(listeners: str, asked: argparse.Namespace) -> int:
-    from ottla.cli.groups import topics_wanted
+async def _delete_offsets(listeners: str, args: argparse.Namespace) -> int:
+    from ottla.cli.groups import parse_topic_partitions
     from ottla.client.admin import Admin
 
-    wanted = topics_wanted(asked.topic)
+    selected = parse_topic_partitions(args.topic)
     async with Admin(listeners) as admin:
-        known = await admin.group_offsets(asked.group[0])
+        known = await admin.group_offsets(args.group[0])
         partitions = [
-            each
-            for each in known
-            if each.topic in wanted and (wanted[each.topic] is None or each.partition in (wanted[each.topic] or ()))
+            partition
+            for partition in known
+            if partition.topic in selected
+            and (selected[partition.topic] is None or partition.partition in (selected[partition.topic] or ()))
         ]
-        outcome = await admin.delete_group_offsets(asked.group[0], partitions)
+        outcome = await admin.delete_group_offsets(args.group[0], partitions)
     _columns(
         ("TOPIC", "PARTITION", "STATUS"),
         [(*where, f"Error: {error}" if error else "Successful") for where, error in outcome.items()],
@@ -188,48 +189,48 @@ async def _delete_offsets(listeners: str, asked: argparse.Namespace) -> int:
     return any(outcome.values())
 
 
-def _reset(asked: argparse.Namespace, wanted: Any) -> None:
+def _reset(args: argparse.Namespace, request: Any) -> None:
     from ottla.cli import reset_offsets
 
     moves: list[Any] = []
 
     async def work(listeners: str) -> int:
-        moves.extend(await reset_offsets.moves(listeners, wanted))
+        moves.extend(await reset_offsets.moves(listeners, request))
         return 0
 
-    perform(asked, work)
-    if asked.export:
+    perform(args, work)
+    if args.export:
         from ottla.client.offset_reset import exported
 
-        several = len({each.group_id for each in moves}) > 1
+        several = len({move.group_id for move in moves}) > 1
         write_data(exported(moves, with_group=several))
         return
-    if not asked.execute and not asked.dry_run:
+    if not args.execute and not args.dry_run:
         echo("WARN: No action will be performed as the --execute option is missing.", err=True)
     echo("")
     _columns(
-        ("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"), [(each.group_id, *each.where, each.after) for each in moves]
+        ("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"), [(move.group_id, *move.where, move.after) for move in moves]
     )
 
 
-def _requested_reset(asked: argparse.Namespace) -> Any:
+def _requested_reset(args: argparse.Namespace) -> Any:
     from ottla.cli.reset_offsets import RequestedReset
 
     return RequestedReset.of(
-        group=asked.group,
-        topic=asked.topic,
-        all_topics=asked.all_topics,
-        to_earliest=asked.to_earliest,
-        to_latest=asked.to_latest,
-        to_current=asked.to_current,
-        to_offset=asked.to_offset,
-        shift_by=asked.shift_by,
-        to_datetime=asked.to_datetime,
-        by_duration=asked.by_duration,
-        from_file=asked.from_file,
-        execute=asked.execute,
+        group=args.group,
+        topic=args.topic,
+        all_topics=args.all_topics,
+        to_earliest=args.to_earliest,
+        to_latest=args.to_latest,
+        to_current=args.to_current,
+        to_offset=args.to_offset,
+        shift_by=args.shift_by,
+        to_datetime=args.to_datetime,
+        by_duration=args.by_duration,
+        from_file=args.from_file,
+        execute=args.execute,
     )
 
 
 def _words(text: str | None) -> list[str]:
-    return [each.strip() for each in (text or "").split(",") if each.strip()]
+    return [word.strip() for word in (text or "").split(",") if word.strip()]

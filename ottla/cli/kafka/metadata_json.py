@@ -28,7 +28,7 @@ def entry(value: bytes) -> str:
     kind = EntryKind(value[0])
     data: object = None
     if kind is EntryKind.COMMAND:
-        data = [{"type": type(each).__name__, **_facts(each)} for each in records.decode(value[1:])]
+        data = [{"type": type(record).__name__, **_facts(record)} for record in records.decode(value[1:])]
     elif kind is EntryKind.MEMBERSHIP:
         data = _plain(Membership.decode(value[1:]))
     return msgspec.json.encode({"type": kind.name, "data": data}).decode()
@@ -39,17 +39,17 @@ def has_secrets(value: bytes) -> bool:
     if value[:1] != bytes((EntryKind.COMMAND,)):
         return False
     try:
-        found = records.decode(value[1:])
+        decoded = records.decode(value[1:])
     except UnreadableMetadataError:
         return False
-    return any(isinstance(each, records.UserScramCredential | records.DecoyKey) for each in found)
+    return any(isinstance(record, records.UserScramCredential | records.DecoyKey) for record in decoded)
 
 
 def _facts(struct: msgspec.Struct) -> dict[str, Any]:
     hidden = SECRETS.get(type(struct), ())
     return {
-        each.name: HIDDEN if each.name in hidden else _plain(getattr(struct, each.name))
-        for each in structs.fields(struct)
+        field.name: HIDDEN if field.name in hidden else _plain(getattr(struct, field.name))
+        for field in structs.fields(struct)
     }
 
 
@@ -60,7 +60,7 @@ def _plain(value: Any) -> Any:
     if isinstance(value, Acl):
         return str(value)
     if isinstance(value, Mapping):
-        return {str(key): _plain(each) for key, each in value.items()}
+        return {str(key): _plain(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_plain(each) for each in value]
+        return [_plain(item) for item in value]
     return value

@@ -13,7 +13,7 @@ from ottla.client.security.client_settings import ClientConfigError, security_pr
 from ottla.common.properties import parse_properties
 
 PASS_ON: dict[str, Any] = {"allow_extra_args": True, "ignore_unknown_options": True, "help_option_names": []}
-"""Makes typer pass all arguments to `parser`."""
+"""Makes typer pass all arguments to `tool_parser`."""
 IGNORED = "Accepted, but without effect."
 TRUE = ("true", "1", "yes")
 """Values that enable a property."""
@@ -29,12 +29,12 @@ class Parser(argparse.ArgumentParser):
         self.exit(1, f"{self.prog}: {message}\n")
 
 
-def parser(name: str, about: str, *config_names: str, old_names: Sequence[str] = ("--broker-list",)) -> Parser:
+def tool_parser(name: str, about: str, *config_names: str, old_names: Sequence[str] = ("--broker-list",)) -> Parser:
     """Create a parser with the options that all of Kafka's tools share. config_names: other names of --command-config.
     old_names: other names of --bootstrap-server.
     """
-    made = Parser(f"ottla {name}", description=about, allow_abbrev=False)
-    made.add_argument(
+    parser = Parser(f"ottla {name}", description=about, allow_abbrev=False)
+    parser.add_argument(
         "--bootstrap-server",
         *old_names,
         required=True,
@@ -42,22 +42,22 @@ def parser(name: str, about: str, *config_names: str, old_names: Sequence[str] =
         help="Kafka or gRPC addresses of nodes.",
     )
     names = ("--command-config", *config_names)
-    made.add_argument(*names, dest="command_config", type=property_file, metavar="FILE", help=FILE)
-    made.add_argument("--client-config", metavar="FILE", help="Ottla's TOML file with the CA and the login.")
-    return made
+    parser.add_argument(*names, dest="command_config", type=property_file, metavar="FILE", help=FILE)
+    parser.add_argument("--client-config", metavar="FILE", help="Ottla's TOML file with the CA and the login.")
+    return parser
 
 
-def one_of(made: argparse.ArgumentParser, *names: str) -> None:
+def one_of(parser: argparse.ArgumentParser, *names: str) -> None:
     """Require exactly one of these actions."""
-    actions = made.add_mutually_exclusive_group(required=True)
+    actions = parser.add_mutually_exclusive_group(required=True)
     for name in names:
         actions.add_argument(f"--{name}", action="store_true")
 
 
 def properties(given: list[str] | None, config: Mapping[str, str] | None = None) -> dict[str, str]:
     """Combine `key=value` arguments with the settings of a file; the arguments take precedence."""
-    cut = (each.partition("=") for each in given or ())
-    return {**(config or {}), **{key: value for key, _, value in cut}}
+    pairs = (pair.partition("=") for pair in given or ())
+    return {**(config or {}), **{key: value for key, _, value in pairs}}
 
 
 def property_file(path: str) -> dict[str, str]:
@@ -68,37 +68,37 @@ def property_file(path: str) -> dict[str, str]:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {error}") from error
 
 
-def last_word(made: argparse.ArgumentParser, option: str, given: str, known: Sequence[str]) -> str:
+def simple_class_name(parser: argparse.ArgumentParser, option: str, given: str, known: Sequence[str]) -> str:
     """Return the simple name of one of Kafka's classes, which tools accept with or without the package."""
     name = given.rpartition(".")[2]
     if name not in known:
-        made.error(f"{option} {given}: one of {', '.join(known)}")
+        parser.error(f"{option} {given}: one of {', '.join(known)}")
     return name
 
 
-def unescaped(said: str) -> bytes:
+def unescaped(separator: str) -> bytes:
     """Interpret escape sequences in a separator."""
-    return said.replace("\\t", "\t").replace("\\n", "\n").encode()
+    return separator.replace("\\t", "\t").replace("\\n", "\n").encode()
 
 
-def client_config(asked: argparse.Namespace) -> ClientConfig | None:
+def client_config(args: argparse.Namespace) -> ClientConfig | None:
     """Return the TLS and the login that the options give; None if they give none. Raises ClientConfigError."""
-    given = getattr(asked, "producer_property", None) or getattr(asked, "consumer_property", None)
-    security = security_properties(properties(given, asked.command_config))
-    if asked.client_config and security:
+    given = getattr(args, "producer_property", None) or getattr(args, "consumer_property", None)
+    security = security_properties(properties(given, args.command_config))
+    if args.client_config and security:
         raise ClientConfigError(f"--client-config and the property {min(security)} are both given: use one of them")
-    if asked.client_config:
-        return ClientConfig.from_file(asked.client_config)
+    if args.client_config:
+        return ClientConfig.from_file(args.client_config)
     return ClientConfig(security) if security else None
 
 
-def perform(asked: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any, int]]) -> None:
+def perform(args: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any, int]]) -> None:
     """Find the gRPC addresses, run the work, and exit with its result."""
     from ottla.cli.kafka.bootstrap import grpc_listeners
 
     async def configure_and_work() -> int:
-        COMMAND_CONFIG.set(client_config(asked))
-        return await work(common.reachable_bootstrap(await grpc_listeners(asked.bootstrap_server)))
+        COMMAND_CONFIG.set(client_config(args))
+        return await work(common.reachable_bootstrap(await grpc_listeners(args.bootstrap_server)))
 
     code = common.run(configure_and_work())
     if code:

@@ -8,7 +8,7 @@ from typing import Any
 
 import typer
 
-from ottla.cli.kafka.options import parser, perform
+from ottla.cli.kafka.options import perform, tool_parser
 from ottla.cli.terminal import echo
 
 NAMES = "A JSON file: {0}"
@@ -21,10 +21,10 @@ def partitions_file(path: str) -> list[dict[str, Any]]:
     ArgumentTypeError.
     """
     try:
-        found = json.loads(Path(path).read_text("utf-8-sig"))
-        entries = found["partitions"]
-        for each in entries:
-            each["topic"], each["partition"] = str(each["topic"]), int(each["partition"])
+        document = json.loads(Path(path).read_text("utf-8-sig"))
+        entries = document["partitions"]
+        for entry in entries:
+            entry["topic"], entry["partition"] = str(entry["topic"]), int(entry["partition"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {type(error).__name__}: {error}") from error
     return list(entries)
@@ -37,18 +37,18 @@ def named(partitions: Iterable[tuple[str, int]]) -> str:
 
 def kafka_delete_records(context: typer.Context) -> None:
     """Delete the records before an offset."""
-    made = parser("kafka-delete-records", "Delete the records before an offset.")
-    made.add_argument(
+    parser = tool_parser("kafka-delete-records", "Delete the records before an offset.")
+    parser.add_argument(
         "--offset-json-file",
         required=True,
         type=partitions_file,
         metavar="FILE",
         help=NAMES.format('{"partitions": [{"topic": "t", "partition": 0, "offset": 7}]}'),
     )
-    asked = made.parse_args(context.args)
-    entries = asked.offset_json_file
-    if not all(isinstance(each.get("offset"), int) for each in entries):
-        made.error("each partition needs an offset, before which records are deleted; -1: all")
+    args = parser.parse_args(context.args)
+    entries = args.offset_json_file
+    if not all(isinstance(entry.get("offset"), int) for entry in entries):
+        parser.error("each partition needs an offset, before which records are deleted; -1: all")
 
     async def work(listeners: str) -> int:
         from ottla.client.admin import Admin
@@ -56,24 +56,24 @@ def kafka_delete_records(context: typer.Context) -> None:
 
         echo("Executing records delete operation\nRecords delete operation completed:")
         async with Admin(listeners) as admin:
-            for each in entries:
-                topic, partition = each["topic"], each["partition"]
+            for entry in entries:
+                topic, partition = entry["topic"], entry["partition"]
                 try:
-                    start = await admin.delete_records(topic, partition, each["offset"])
+                    start = await admin.delete_records(topic, partition, entry["offset"])
                 except OttlaError as error:
                     echo(f"partition: {topic}-{partition}\terror: {error}")
                 else:
                     echo(f"partition: {topic}-{partition}\tlow_watermark: {start}")
         return 0
 
-    perform(asked, work)
+    perform(args, work)
 
 
 def kafka_leader_election(context: typer.Context) -> None:
     """Elect preferred or unclean leaders."""
-    made = parser("kafka-leader-election", "Elect leaders.", "--admin.config")
-    made.add_argument("--election-type", required=True, type=str.upper, choices=["PREFERRED", "UNCLEAN"])
-    which = made.add_mutually_exclusive_group(required=True)
+    parser = tool_parser("kafka-leader-election", "Elect leaders.", "--admin.config")
+    parser.add_argument("--election-type", required=True, type=str.upper, choices=["PREFERRED", "UNCLEAN"])
+    which = parser.add_mutually_exclusive_group(required=True)
     which.add_argument("--all-topic-partitions", action="store_true")
     which.add_argument(
         "--path-to-json-file",
@@ -82,35 +82,35 @@ def kafka_leader_election(context: typer.Context) -> None:
         help=NAMES.format('{"partitions": [{"topic": "t", "partition": 0}]}'),
     )
     which.add_argument("--topic")
-    made.add_argument("--partition", type=int)
-    asked = made.parse_args(context.args)
-    if (asked.topic is None) != (asked.partition is None):
-        made.error("--topic and --partition must be used together")
-    wanted = [(each["topic"], each["partition"]) for each in asked.path_to_json_file or ()]
-    if asked.topic is not None:
-        wanted = [(asked.topic, asked.partition)]
+    parser.add_argument("--partition", type=int)
+    args = parser.parse_args(context.args)
+    if (args.topic is None) != (args.partition is None):
+        parser.error("--topic and --partition must be used together")
+    partitions = [(entry["topic"], entry["partition"]) for entry in args.path_to_json_file or ()]
+    if args.topic is not None:
+        partitions = [(args.topic, args.partition)]
 
     async def work(listeners: str) -> int:
         from ottla.client.admin import Admin
         from ottla.errors import ErrorCode
 
         async with Admin(listeners) as admin:
-            found = await admin.elect_leaders(wanted, unclean=asked.election_type == "UNCLEAN")
+            elections = await admin.elect_leaders(partitions, unclean=args.election_type == "UNCLEAN")
         done, needless = [], []
         failed = 0
-        for each in found:
-            where = each.topic, each.partition
-            if not each.HasField("error"):
+        for election in elections:
+            where = election.topic, election.partition
+            if not election.HasField("error"):
                 done.append(where)
-            elif int(each.error.code) == ErrorCode.ELECTION_NOT_NEEDED:
+            elif int(election.error.code) == ErrorCode.ELECTION_NOT_NEEDED:
                 needless.append(where)
             else:
                 failed += 1
-                echo(f"Error completing leader election for {named([where])}: {each.error.message}", err=True)
+                echo(f"Error completing leader election for {named([where])}: {election.error.message}", err=True)
         if done:
-            echo(ELECTED.format(asked.election_type) + named(done))
-        if needless and wanted:
+            echo(ELECTED.format(args.election_type) + named(done))
+        if needless and partitions:
             echo(LEADS_ALREADY + named(needless))
         return int(failed > 0)
 
-    perform(asked, work)
+    perform(args, work)

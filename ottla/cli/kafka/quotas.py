@@ -19,11 +19,11 @@ SHOWN = {"user": "user-principal", "client-id": "client-id", "ip": "ip"}
 _EXPONENT_FROM = 10_000_000
 
 
-async def describe(admin: "Admin", wanted: Entities) -> int:
+async def describe(admin: "Admin", selection: Entities) -> int:
     """Print one line for each entity that has quotas, as Kafka does."""
     names: dict[str, str | None] = {}
     any_of = []
-    for kind, name in zip_longest(wanted.kinds, wanted.names):
+    for kind, name in zip_longest(selection.kinds, selection.names):
         if name is None:
             any_of.append(KINDS[kind])
         else:
@@ -33,7 +33,7 @@ async def describe(admin: "Admin", wanted: Entities) -> int:
     return 0
 
 
-async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
+async def alter(admin: "Admin", selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
     """Change quotas, and return the exit code."""
     rates = {}
     for key, text in added.items():
@@ -41,26 +41,26 @@ async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], dele
             rates[key] = float(text)
         except ValueError:
             return _refuse(f"Cannot parse quota configuration value for {key}: {text}")
-    entity = {KINDS[kind]: name or None for kind, name in zip(wanted.kinds, wanted.names, strict=True)}
+    entity = {KINDS[kind]: name or None for kind, name in zip(selection.kinds, selection.names, strict=True)}
     if deleted:
-        found = await admin.client_quotas(entity, strict=True)
-        unknown = [key for key in deleted if not found or key not in found[0].rates]
+        quotas = await admin.client_quotas(entity, strict=True)
+        unknown = [key for key in deleted if not quotas or key not in quotas[0].rates]
         if unknown:
             return _refuse(f"Invalid config(s): {','.join(unknown)}")
     await admin.alter_client_quotas(entity, set_=rates, unset=deleted)
-    echo(wanted.completed)
+    echo(selection.completed)
     return 0
 
 
-def line_of(found: "pb.ClientQuota") -> str:
+def line_of(quota: "pb.ClientQuota") -> str:
     """Format an entity and its quotas as Kafka does."""
-    parts = {part.kind: part.name if part.HasField("name") else None for part in found.entity}
+    parts = {part.kind: part.name if part.HasField("name") else None for part in quota.entity}
     who = ", ".join(
         f"the default {word}" if parts[kind] is None else f"{word} '{parts[kind]}'"
         for kind, word in SHOWN.items()
         if kind in parts
     )
-    rates = ", ".join(f"{key}={java_double(found.rates[key])}" for key in sorted(found.rates))
+    rates = ", ".join(f"{key}={java_double(quota.rates[key])}" for key in sorted(quota.rates))
     return f"Quota configs for {who} are {rates}"
 
 

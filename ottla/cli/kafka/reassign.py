@@ -10,7 +10,7 @@ from typing import Any
 
 import typer
 
-from ottla.cli.kafka.options import IGNORED, one_of, parser, perform
+from ottla.cli.kafka.options import IGNORED, one_of, perform, tool_parser
 from ottla.cli.kafka.partitions import named, partitions_file
 from ottla.cli.terminal import echo
 
@@ -19,72 +19,72 @@ Partition = tuple[str, int]
 
 def kafka_reassign_partitions(context: typer.Context) -> None:
     """Move partitions to other brokers."""
-    made = parser("kafka-reassign-partitions", "Move partitions to other brokers.", old_names=())
-    one_of(made, "execute", "verify", "list", "cancel", "generate")
-    made.add_argument("--reassignment-json-file", type=partitions_file, metavar="FILE")
-    made.add_argument("--topics-to-move-json-file", type=_topics_file, metavar="FILE")
-    made.add_argument("--broker-list", dest="brokers", type=_ids, metavar="1,2,3")
-    made.add_argument(
+    parser = tool_parser("kafka-reassign-partitions", "Move partitions to other brokers.", old_names=())
+    one_of(parser, "execute", "verify", "list", "cancel", "generate")
+    parser.add_argument("--reassignment-json-file", type=partitions_file, metavar="FILE")
+    parser.add_argument("--topics-to-move-json-file", type=_topics_file, metavar="FILE")
+    parser.add_argument("--broker-list", dest="brokers", type=_ids, metavar="1,2,3")
+    parser.add_argument(
         "--throttle",
         type=int,
         metavar="BYTES",
         help="With --execute: bytes per second on each broker. --verify removes it after the moves.",
     )
-    made.add_argument("--additional", action="store_true", help=IGNORED)
-    made.add_argument("--disable-rack-aware", action="store_true", help=IGNORED)
-    made.add_argument("--preserve-throttles", action="store_true", help="--verify keeps the throttles.")
-    made.add_argument("--timeout", type=int, help=IGNORED)
-    asked = made.parse_args(context.args)
-    if asked.throttle is not None and (asked.throttle < 1 or not asked.execute):
-        made.error("--throttle needs --execute and at least 1 byte per second")
-    if asked.generate and not (asked.topics_to_move_json_file and asked.brokers):
-        made.error("--generate requires --topics-to-move-json-file and --broker-list")
-    if not (asked.list or asked.generate) and asked.reassignment_json_file is None:
-        made.error("--reassignment-json-file is needed")
+    parser.add_argument("--additional", action="store_true", help=IGNORED)
+    parser.add_argument("--disable-rack-aware", action="store_true", help=IGNORED)
+    parser.add_argument("--preserve-throttles", action="store_true", help="--verify keeps the throttles.")
+    parser.add_argument("--timeout", type=int, help=IGNORED)
+    args = parser.parse_args(context.args)
+    if args.throttle is not None and (args.throttle < 1 or not args.execute):
+        parser.error("--throttle needs --execute and at least 1 byte per second")
+    if args.generate and not (args.topics_to_move_json_file and args.brokers):
+        parser.error("--generate requires --topics-to-move-json-file and --broker-list")
+    if not (args.list or args.generate) and args.reassignment_json_file is None:
+        parser.error("--reassignment-json-file is needed")
     work = next(
-        each
-        for name, each in (
+        action
+        for name, action in (
             ("execute", _execute),
             ("verify", _verify),
             ("list", _list),
             ("cancel", _cancel),
             ("generate", _generate),
         )
-        if getattr(asked, name)
+        if getattr(args, name)
     )
 
     async def connected(listeners: str) -> int:
         from ottla.client.admin import Admin
 
         async with Admin(listeners) as admin:
-            return await work(admin, asked)
+            return await work(admin, args)
 
-    perform(asked, connected)
+    perform(args, connected)
 
 
 def _ids(text: str) -> list[int]:
-    return [int(each) for each in text.split(",")]
+    return [int(node_id) for node_id in text.split(",")]
 
 
 def _topics_file(path: str) -> list[str]:
     try:
-        return [str(each["topic"]) for each in json.loads(Path(path).read_text("utf-8-sig"))["topics"]]
+        return [str(entry["topic"]) for entry in json.loads(Path(path).read_text("utf-8-sig"))["topics"]]
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {error}") from error
 
 
-def _target_replicas(asked: argparse.Namespace) -> dict[Partition, list[int]]:
+def _target_replicas(args: argparse.Namespace) -> dict[Partition, list[int]]:
     return {
-        (each["topic"], each["partition"]): [int(one) for one in each.get("replicas", ())]
-        for each in asked.reassignment_json_file
+        (entry["topic"], entry["partition"]): [int(node_id) for node_id in entry.get("replicas", ())]
+        for entry in args.reassignment_json_file
     }
 
 
 async def _replicas(admin: Any, topics: set[str]) -> dict[Partition, list[int]]:
     return {
-        (topic.name, each.partition): list(each.replicas)
+        (topic.name, partition.partition): list(partition.replicas)
         for topic in await admin.topics(sorted(topics))
-        for each in topic.partitions
+        for partition in topic.partitions
     }
 
 
@@ -96,47 +96,47 @@ def _as_file(replicas: dict[Partition, list[int]]) -> str:
     return json.dumps({"version": 1, "partitions": partitions}, separators=(",", ":"))
 
 
-async def _execute(admin: Any, asked: argparse.Namespace) -> int:
+async def _execute(admin: Any, args: argparse.Namespace) -> int:
     from ottla.client.maintenance.throttles import throttle
 
-    moves = _target_replicas(asked)
-    now = await _replicas(admin, {topic for topic, _ in moves})
-    before = {where: now[where] for where in moves if where in now}
+    moves = _target_replicas(args)
+    current = await _replicas(admin, {topic for topic, _ in moves})
+    before = {where: current[where] for where in moves if where in current}
     echo(f"Current partition replica assignment\n\n{_as_file(before)}\n")
     echo("Save this to use as the --reassignment-json-file option during rollback")
-    if asked.throttle is not None:
+    if args.throttle is not None:
         echo("Run --verify until the moves are complete, to remove the throttle.")
-        await throttle(admin, before, moves, asked.throttle)
-        echo(f"The inter-broker throttle limit was set to {asked.throttle} B/s")
-    answers = await admin.reassign_many(moves)
-    refused = [each for each in answers if each.HasField("error")]
-    for each in refused:
-        echo(f"{each.topic}-{each.partition}: {each.error.message}", err=True)
-    begun = [(each.topic, each.partition) for each in answers if not each.HasField("error")]
+        await throttle(admin, before, moves, args.throttle)
+        echo(f"The inter-broker throttle limit was set to {args.throttle} B/s")
+    responses = await admin.reassign_many(moves)
+    refused = [response for response in responses if response.HasField("error")]
+    for response in refused:
+        echo(f"{response.topic}-{response.partition}: {response.error.message}", err=True)
+    begun = [(response.topic, response.partition) for response in responses if not response.HasField("error")]
     if begun:
         echo(f"Successfully started partition reassignments for {named(begun)}")
     return int(bool(refused))
 
 
-async def _verify(admin: Any, asked: argparse.Namespace) -> int:
+async def _verify(admin: Any, args: argparse.Namespace) -> int:
     from ottla.client.maintenance.throttles import unthrottle
 
-    moves = _target_replicas(asked)
-    under_way = {(each.topic, each.partition) for each in await admin.reassignments()}
-    now = await _replicas(admin, {topic for topic, _ in moves})
+    moves = _target_replicas(args)
+    under_way = {(move.topic, move.partition) for move in await admin.reassignments()}
+    current = await _replicas(admin, {topic for topic, _ in moves})
     echo("Status of partition reassignment:")
     for where, replicas in moves.items():
         if where in under_way:
-            says = f"Reassignment of partition {named([where])} is still in progress."
-        elif now.get(where) == replicas:
-            says = f"Reassignment of partition {named([where])} is completed."
+            status = f"Reassignment of partition {named([where])} is still in progress."
+        elif current.get(where) == replicas:
+            status = f"Reassignment of partition {named([where])} is completed."
         else:
-            says = (
+            status = (
                 f"There is no active reassignment of partition {named([where])}, but replica set is "
-                f"{_listed(now.get(where, []))} rather than {_listed(replicas)}."
+                f"{_listed(current.get(where, []))} rather than {_listed(replicas)}."
             )
-        echo(says)
-    if not under_way and not asked.preserve_throttles:
+        echo(status)
+    if not under_way and not args.preserve_throttles:
         topics = sorted({topic for topic, _ in moves})
         brokers = await unthrottle(admin, topics)
         echo(f"\nClearing broker-level throttles on {_with_noun('broker', brokers)}")
@@ -153,19 +153,19 @@ def _listed(ids: list[int]) -> str:
 
 
 async def _list(admin: Any, _: argparse.Namespace) -> int:
-    found = await admin.reassignments()
-    echo("Current partition reassignments:" if found else "No partition reassignments found.")
-    for each in found:
-        parts = [f"{each.topic}-{each.partition}: replicas: {_listed(each.replicas)}."]
-        parts += [f"adding: {_listed(each.adding_replicas)}."] if each.adding_replicas else []
-        parts += [f"removing: {_listed(each.removing_replicas)}."] if each.removing_replicas else []
+    moves = await admin.reassignments()
+    echo("Current partition reassignments:" if moves else "No partition reassignments found.")
+    for move in moves:
+        parts = [f"{move.topic}-{move.partition}: replicas: {_listed(move.replicas)}."]
+        parts += [f"adding: {_listed(move.adding_replicas)}."] if move.adding_replicas else []
+        parts += [f"removing: {_listed(move.removing_replicas)}."] if move.removing_replicas else []
         echo(" ".join(parts))
     return 0
 
 
-async def _cancel(admin: Any, asked: argparse.Namespace) -> int:
-    under_way = {(each.topic, each.partition) for each in await admin.reassignments()}
-    chosen = [where for where in _target_replicas(asked) if where in under_way]
+async def _cancel(admin: Any, args: argparse.Namespace) -> int:
+    under_way = {(move.topic, move.partition) for move in await admin.reassignments()}
+    chosen = [where for where in _target_replicas(args) if where in under_way]
     if not chosen:
         echo("None of the specified partition reassignments are active.")
         return 0
@@ -174,29 +174,31 @@ async def _cancel(admin: Any, asked: argparse.Namespace) -> int:
     return 0
 
 
-async def _generate(admin: Any, asked: argparse.Namespace) -> int:
+async def _generate(admin: Any, args: argparse.Namespace) -> int:
     """Propose replicas in round-robin order of the hosts and of their brokers, starting at a random host."""
     from ottla.client.maintenance.shared_hosts import hosts_of
 
-    now = await _replicas(admin, set(asked.topics_to_move_json_file))
-    brokers = asked.brokers
-    most = max(map(len, now.values()))
-    if most > len(brokers):
-        echo(f"{most} replicas need at least as many brokers; --broker-list has {len(brokers)}", err=True)
+    current = await _replicas(admin, set(args.topics_to_move_json_file))
+    brokers = args.brokers
+    replicas_max = max(map(len, current.values()))
+    if replicas_max > len(brokers):
+        echo(f"{replicas_max} replicas need at least as many brokers; --broker-list has {len(brokers)}", err=True)
         return 1
     hosts = hosts_of((await admin.describe_cluster()).brokers)
     turns = [
         itertools.cycle([broker for broker in brokers if hosts.of(broker) == host])
         for host in dict.fromkeys(map(hosts.of, brokers))
     ]
-    if most > len(turns):
-        echo(f"{most} replicas need at least as many hosts; --broker-list has brokers on {len(turns)}", err=True)
+    if replicas_max > len(turns):
+        echo(
+            f"{replicas_max} replicas need at least as many hosts; --broker-list has brokers on {len(turns)}", err=True
+        )
         return 1
     first = random.randrange(len(turns))
     proposed = {
-        where: [next(turns[(first + number + each) % len(turns)]) for each in range(len(now[where]))]
-        for number, where in enumerate(sorted(now))
+        where: [next(turns[(first + number + index) % len(turns)]) for index in range(len(current[where]))]
+        for number, where in enumerate(sorted(current))
     }
-    echo(f"Current partition replica assignment\n{_as_file(now)}\n")
+    echo(f"Current partition replica assignment\n{_as_file(current)}\n")
     echo(f"Proposed partition reassignment configuration\n{_as_file(proposed)}")
     return 0

@@ -16,39 +16,42 @@ if TYPE_CHECKING:
 _CREDENTIAL = re.compile(r"(?:iterations=(\d{1,9}),)?password=(.+)", re.DOTALL)
 
 
-async def describe(admin: "Admin", wanted: Entities) -> None:
+async def describe(admin: "Admin", selection: Entities) -> None:
     """Print one line for each of the named users that has credentials, as Kafka does."""
-    if wanted.kinds != (USERS,) or wanted.name == "":
+    if selection.kinds != (USERS,) or selection.name == "":
         return
     try:
-        users = await admin.users([wanted.name] if wanted.name else [])
+        users = await admin.users([selection.name] if selection.name else [])
     except BrokerError as error:
         if error.code != ErrorCode.RESOURCE_NOT_FOUND:
             raise
         return
     for user in users:
-        shown = ", ".join(f"{mechanism_name(it.mechanism)}=iterations={it.iterations}" for it in user.credentials)
+        shown = ", ".join(
+            f"{mechanism_name(credential.mechanism)}=iterations={credential.iterations}"
+            for credential in user.credentials
+        )
         echo(f"SCRAM credential configs for user-principal '{as_line(user.name)}' are {shown}")
 
 
-async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
+async def alter(admin: "Admin", selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
     """Set and delete credentials of one user, and return the exit code. No message shows a value."""
-    if wanted.kinds != (USERS,) or not wanted.name:
+    if selection.kinds != (USERS,) or not selection.name:
         return _refuse("SCRAM credentials belong to one named user: use --entity-type users --entity-name NAME")
     if not MECHANISMS.keys() >= {*added, *deleted}:
         return _refuse("Cannot alter both quota and SCRAM credential configs simultaneously for users")
     for mechanism, text in added.items():
-        found = _CREDENTIAL.fullmatch(text)
-        if found is None:
+        match = _CREDENTIAL.fullmatch(text)
+        if match is None:
             return _refuse(f"Invalid credential property: use {mechanism}=[iterations=N,password=PASSWORD]")
-        iterations = int(found[1] or ITERATIONS_MIN)
+        iterations = int(match[1] or ITERATIONS_MIN)
         try:
-            await admin.set_password(wanted.name, found[2], mechanisms=[mechanism], iterations=iterations)
+            await admin.set_password(selection.name, match[2], mechanisms=[mechanism], iterations=iterations)
         except ValueError as error:
             return _refuse(str(error))
     if deleted:
-        await admin.delete_user(wanted.name, mechanisms=deleted)
-    echo(wanted.completed)
+        await admin.delete_user(selection.name, mechanisms=deleted)
+    echo(selection.completed)
     return 0
 
 

@@ -9,91 +9,91 @@ from uuid import UUID
 
 import typer
 
-from ottla.cli.kafka.options import one_of, parser, perform, properties
+from ottla.cli.kafka.options import one_of, perform, properties, tool_parser
 from ottla.cli.terminal import echo
 
 
 def kafka_topics(context: typer.Context) -> None:
     """Create, list, describe, alter and delete topics."""
-    made = parser("kafka-topics", "Create, list, describe, alter and delete topics.")
-    one_of(made, "list", "describe", "create", "alter", "delete")
-    made.add_argument("--topic", help="A name, or a pattern with --list, --describe and --delete.")
-    made.add_argument("--topic-id")
-    made.add_argument("--partitions", type=int)
-    made.add_argument("--replication-factor", type=int)
-    made.add_argument("--replica-assignment", default="")
-    made.add_argument("--config", action="append", metavar="KEY=VALUE")
-    made.add_argument("--delete-config", action="append", metavar="KEY")
+    parser = tool_parser("kafka-topics", "Create, list, describe, alter and delete topics.")
+    one_of(parser, "list", "describe", "create", "alter", "delete")
+    parser.add_argument("--topic", help="A name, or a pattern with --list, --describe and --delete.")
+    parser.add_argument("--topic-id")
+    parser.add_argument("--partitions", type=int)
+    parser.add_argument("--replication-factor", type=int)
+    parser.add_argument("--replica-assignment", default="")
+    parser.add_argument("--config", action="append", metavar="KEY=VALUE")
+    parser.add_argument("--delete-config", action="append", metavar="KEY")
     for flag in (
         *("under-replicated-partitions", "unavailable-partitions", "under-min-isr-partitions"),
         *("at-min-isr-partitions", "topics-with-overrides", "exclude-internal"),
         *("if-exists", "if-not-exists"),
     ):
-        made.add_argument(f"--{flag}", action="store_true")
-    made.add_argument("--partition-size-limit-per-response", type=int)
-    asked = made.parse_args(context.args)
-    if (asked.create or asked.alter or asked.delete) and not asked.topic:
-        made.error("--topic is needed")
-    if asked.alter and asked.partitions is None:
-        made.error("--alter needs --partitions; use kafka-configs to change settings")
-    if asked.partitions is not None and asked.partitions < 1:
-        made.error("The partitions must be greater than 0")
-    if asked.replication_factor is not None and not 1 <= asked.replication_factor <= 32767:
-        made.error("The replication factor must be between 1 and 32767 inclusive")
-    perform(asked, lambda listeners: _topics(listeners, asked))
+        parser.add_argument(f"--{flag}", action="store_true")
+    parser.add_argument("--partition-size-limit-per-response", type=int)
+    args = parser.parse_args(context.args)
+    if (args.create or args.alter or args.delete) and not args.topic:
+        parser.error("--topic is needed")
+    if args.alter and args.partitions is None:
+        parser.error("--alter needs --partitions; use kafka-configs to change settings")
+    if args.partitions is not None and args.partitions < 1:
+        parser.error("The partitions must be greater than 0")
+    if args.replication_factor is not None and not 1 <= args.replication_factor <= 32767:
+        parser.error("The replication factor must be between 1 and 32767 inclusive")
+    perform(args, lambda listeners: _topics(listeners, args))
 
 
-async def _topics(listeners: str, asked: argparse.Namespace) -> int:
+async def _topics(listeners: str, args: argparse.Namespace) -> int:
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
     from ottla.errors import ErrorCode
 
     async with Admin(listeners) as admin:
-        if asked.create:
+        if args.create:
             try:
                 await admin.create_topic(
-                    asked.topic,
-                    partitions=asked.partitions or -1,
-                    replication_factor=asked.replication_factor or -1,
-                    configs=properties(asked.config),
+                    args.topic,
+                    partitions=args.partitions or -1,
+                    replication_factor=args.replication_factor or -1,
+                    configs=properties(args.config),
                     assignments=[
-                        [int(node) for node in part.split(":")] for part in asked.replica_assignment.split(",") if part
+                        [int(node) for node in part.split(":")] for part in args.replica_assignment.split(",") if part
                     ],
                 )
             except BrokerError as error:
-                if not (asked.if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
+                if not (args.if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
                     raise
             else:
-                echo(f"Created topic {asked.topic}.")
+                echo(f"Created topic {args.topic}.")
             return 0
-        found = [each for each in await admin.topics() if _chosen(each, asked)]
-        if not found and (asked.topic or asked.topic_id) and not asked.list:
-            if asked.if_exists:
+        topics = [topic for topic in await admin.topics() if _chosen(topic, args)]
+        if not topics and (args.topic or args.topic_id) and not args.list:
+            if args.if_exists:
                 return 0
             echo(
-                f"Error while executing topic command : Topic '{asked.topic or asked.topic_id}' does not exist as "
+                f"Error while executing topic command : Topic '{args.topic or args.topic_id}' does not exist as "
                 f"expected",
                 err=True,
             )
             return 1
-        for topic in sorted(found, key=lambda each: each.name):
-            if asked.list:
+        for topic in sorted(topics, key=lambda topic: topic.name):
+            if args.list:
                 echo(topic.name)
-            elif asked.delete:
+            elif args.delete:
                 await admin.delete_topic(topic.name)
-            elif asked.alter:
-                await admin.create_partitions(topic.name, asked.partitions)
+            elif args.alter:
+                await admin.create_partitions(topic.name, args.partitions)
             else:
-                await _describe(admin, topic, asked)
+                await _describe(admin, topic, args)
     return 0
 
 
-def _chosen(topic: Any, asked: argparse.Namespace) -> bool:
-    if asked.exclude_internal and topic.internal:
+def _chosen(topic: Any, args: argparse.Namespace) -> bool:
+    if args.exclude_internal and topic.internal:
         return False
-    if asked.topic_id:
-        return bool(_topic_id(topic) == asked.topic_id)
-    return asked.topic is None or bool(re.fullmatch(asked.topic, topic.name))
+    if args.topic_id:
+        return bool(_topic_id(topic) == args.topic_id)
+    return args.topic is None or bool(re.fullmatch(args.topic, topic.name))
 
 
 def _topic_id(topic: Any) -> str:
@@ -101,32 +101,33 @@ def _topic_id(topic: Any) -> str:
     return base64.urlsafe_b64encode(UUID(topic.topic_id).bytes).decode().rstrip("=")
 
 
-async def _describe(admin: Any, topic: Any, asked: argparse.Namespace) -> None:
-    configs = {each.name: each for each in await admin.topic_configs(topic.name)}
+async def _describe(admin: Any, topic: Any, args: argparse.Namespace) -> None:
+    configs = {entry.name: entry for entry in await admin.topic_configs(topic.name)}
     minimum = int(configs["min.insync.replicas"].value)
-    shown = [each for each in topic.partitions if _matches_filters(each, asked, minimum)]
+    shown = [partition for partition in topic.partitions if _matches_filters(partition, args, minimum)]
     filtered = (
-        asked.under_replicated_partitions
-        or asked.unavailable_partitions
-        or asked.under_min_isr_partitions
-        or asked.at_min_isr_partitions
+        args.under_replicated_partitions
+        or args.unavailable_partitions
+        or args.under_min_isr_partitions
+        or args.at_min_isr_partitions
     )
-    if asked.topics_with_overrides and not topic.configs:
+    if args.topics_with_overrides and not topic.configs:
         return
     if not filtered:
         replicas = len(topic.partitions[0].replicas) if topic.partitions else 0
-        settings = ",".join(f"{key}={each.value}" for key, each in sorted(configs.items()) if _is_set(each))
+        settings = ",".join(f"{key}={entry.value}" for key, entry in sorted(configs.items()) if _is_set(entry))
         echo(
             f"Topic: {topic.name}\tTopicId: {_topic_id(topic)}\tPartitionCount: {len(topic.partitions)}\t"
             f"ReplicationFactor: {replicas}\tConfigs: {settings}"
         )
-    if asked.topics_with_overrides:
+    if args.topics_with_overrides:
         return
-    for each in shown:
-        leader = each.leader_id if each.leader_id >= 0 else "none"
+    for partition in shown:
+        leader = partition.leader_id if partition.leader_id >= 0 else "none"
         echo(
-            f"\tTopic: {topic.name}\tPartition: {each.partition}\tLeader: {leader}\tReplicas: {_ids(each.replicas)}\t"
-            f"Isr: {_ids(each.isr)}\tElr: {_ids(each.elr)}\tLastKnownElr: "
+            f"\tTopic: {topic.name}\tPartition: {partition.partition}\tLeader: {leader}\t"
+            f"Replicas: {_ids(partition.replicas)}\t"
+            f"Isr: {_ids(partition.isr)}\tElr: {_ids(partition.elr)}\tLastKnownElr: "
         )
 
 
@@ -137,56 +138,56 @@ def _is_set(entry: Any) -> bool:
     return entry.source in (pb.CONFIG_SOURCE_TOPIC, pb.CONFIG_SOURCE_BROKER, pb.CONFIG_SOURCE_CLUSTER)
 
 
-def _matches_filters(partition: Any, asked: argparse.Namespace, minimum: int) -> bool:
+def _matches_filters(partition: Any, args: argparse.Namespace, minimum: int) -> bool:
     in_sync = len(partition.isr)
-    wanted = True
-    if asked.under_replicated_partitions:
-        wanted = in_sync < len(partition.replicas)
-    elif asked.unavailable_partitions:
-        wanted = partition.leader_id < 0
-    elif asked.under_min_isr_partitions:
-        wanted = in_sync < minimum
-    elif asked.at_min_isr_partitions:
-        wanted = in_sync == minimum
-    return wanted
+    matches = True
+    if args.under_replicated_partitions:
+        matches = in_sync < len(partition.replicas)
+    elif args.unavailable_partitions:
+        matches = partition.leader_id < 0
+    elif args.under_min_isr_partitions:
+        matches = in_sync < minimum
+    elif args.at_min_isr_partitions:
+        matches = in_sync == minimum
+    return matches
 
 
 def _ids(ids: Iterable[int]) -> str:
-    return ",".join(str(each) for each in ids)
+    return ",".join(str(node_id) for node_id in ids)
 
 
 def kafka_get_offsets(context: typer.Context) -> None:
     """Show offsets of partitions."""
-    made = parser("kafka-get-offsets", "Show offsets of partitions.")
-    made.add_argument("--topic", help="A pattern.")
-    made.add_argument("--topic-partitions", help="PATTERN:0,PATTERN:2-5,...")
-    made.add_argument("--partitions", help="0,1,2")
-    made.add_argument("--time", default="latest", help="latest, earliest, max-timestamp or milliseconds.")
-    made.add_argument("--exclude-internal-topics", action="store_true")
-    asked = made.parse_args(context.args)
-    if asked.topic_partitions and (asked.topic or asked.partitions):
-        made.error("--topic-partitions cannot be combined with other filters")
+    parser = tool_parser("kafka-get-offsets", "Show offsets of partitions.")
+    parser.add_argument("--topic", help="A pattern.")
+    parser.add_argument("--topic-partitions", help="PATTERN:0,PATTERN:2-5,...")
+    parser.add_argument("--partitions", help="0,1,2")
+    parser.add_argument("--time", default="latest", help="latest, earliest, max-timestamp or milliseconds.")
+    parser.add_argument("--exclude-internal-topics", action="store_true")
+    args = parser.parse_args(context.args)
+    if args.topic_partitions and (args.topic or args.partitions):
+        parser.error("--topic-partitions cannot be combined with other filters")
     try:
-        spec, rules = _spec(asked.time), _rules(asked)
+        spec, rules = _spec(args.time), _rules(args)
     except ValueError as error:
-        made.error(str(error))
-    perform(asked, lambda listeners: _offsets(listeners, asked, spec, rules))
+        parser.error(str(error))
+    perform(args, lambda listeners: _offsets(listeners, args, spec, rules))
 
 
 Rule = tuple[str, range | None]
 
 
-def _rules(asked: argparse.Namespace) -> list[Rule]:
-    if asked.topic_partitions:
-        found: list[Rule] = []
-        for part in asked.topic_partitions.split(","):
+def _rules(args: argparse.Namespace) -> list[Rule]:
+    if args.topic_partitions:
+        rules: list[Rule] = []
+        for part in args.topic_partitions.split(","):
             topic, _, numbers = part.partition(":")
-            found.append((topic or ".*", _numbers(numbers)))
-        return found
-    topic = asked.topic or ".*"
-    if not asked.partitions:
+            rules.append((topic or ".*", _numbers(numbers)))
+        return rules
+    topic = args.topic or ".*"
+    if not args.partitions:
         return [(topic, None)]
-    return [(topic, _numbers(each)) for each in asked.partitions.split(",")]
+    return [(topic, _numbers(text)) for text in args.partitions.split(",")]
 
 
 def _numbers(text: str) -> range | None:
@@ -218,23 +219,23 @@ def _spec(text: str) -> Any:
         ) from None
 
 
-async def _offsets(listeners: str, asked: argparse.Namespace, spec: Any, rules: list[Rule]) -> int:
+async def _offsets(listeners: str, args: argparse.Namespace, spec: Any, rules: list[Rule]) -> int:
     from ottla.client.admin import Admin
 
     async with Admin(listeners) as admin:
-        wanted = [
-            (topic.name, each.partition)
+        partitions = [
+            (topic.name, partition.partition)
             for topic in await admin.topics()
-            if not (asked.exclude_internal_topics and topic.internal)
-            for each in topic.partitions
-            if each.leader_id >= 0 and _matches(topic.name, each.partition, rules)
+            if not (args.exclude_internal_topics and topic.internal)
+            for partition in topic.partitions
+            if partition.leader_id >= 0 and _matches(topic.name, partition.partition, rules)
         ]
-        if not wanted:
+        if not partitions:
             echo("Could not match any topic-partitions with the specified filters", err=True)
             return 1
-        found = await admin.offsets(dict.fromkeys(wanted, spec))
-    for topic_name, partition in sorted(found):
-        offset = found[topic_name, partition].offset
+        offsets = await admin.offsets(dict.fromkeys(partitions, spec))
+    for topic_name, partition in sorted(offsets):
+        offset = offsets[topic_name, partition].offset
         # Like Kafka, print no line for a partition without a record at or after that time.
         if offset >= 0:
             echo(f"{topic_name}:{partition}:{offset}")

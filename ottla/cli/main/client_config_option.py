@@ -18,7 +18,7 @@ def add_client_config_option(group: Any) -> None:
     while commands:
         command = commands.pop()
         commands += getattr(command, "commands", {}).values()
-        if any(each.envvar == "OTTLA_BOOTSTRAP" for each in command.params):
+        if any(parameter.envvar == "OTTLA_BOOTSTRAP" for parameter in command.params):
             command.params.append(option)
 
 

@@ -60,9 +60,9 @@ AclResource = tuple["pb.AclResourceType.ValueType", str]
 def named_resources(topics: Names, groups: Names, ids: Names, *, cluster: bool) -> list[AclResource]:
     """Return the resources that the options name."""
     return [
-        *((pb.ACL_RESOURCE_TYPE_TOPIC, each) for each in topics or ()),
-        *((pb.ACL_RESOURCE_TYPE_GROUP, each) for each in groups or ()),
-        *((pb.ACL_RESOURCE_TYPE_TRANSACTIONAL_ID, each) for each in ids or ()),
+        *((pb.ACL_RESOURCE_TYPE_TOPIC, name) for name in topics or ()),
+        *((pb.ACL_RESOURCE_TYPE_GROUP, name) for name in groups or ()),
+        *((pb.ACL_RESOURCE_TYPE_TRANSACTIONAL_ID, name) for name in ids or ()),
         *([(pb.ACL_RESOURCE_TYPE_CLUSTER, acl_roles.CLUSTER_NAME)] if cluster else []),
     ]
 
@@ -84,17 +84,17 @@ class RequestedAcls(NamedTuple):
     def to_acls(self) -> list[pb.Acl]:
         """Return one ACL for each combination. Raises BadParameter."""
         self._check()
-        found: dict[bytes, pb.Acl] = {}
+        acls: dict[bytes, pb.Acl] = {}
         for principals, permission in ((self.allow, pb.ACL_PERMISSION_ALLOW), (self.deny, pb.ACL_PERMISSION_DENY)):
             for principal in principals:
                 for host in self.hosts or ("*",):
                     for acl in self._allowing(principal):
                         acl.host, acl.permission = host, permission
-                        found[acl.SerializeToString()] = acl
-        return list(found.values())
+                        acls[acl.SerializeToString()] = acl
+        return list(acls.values())
 
     def _names(self, kind: "pb.AclResourceType.ValueType") -> list[str]:
-        return [name for each, name in self.resources if each == kind]
+        return [name for resource_type, name in self.resources if resource_type == kind]
 
     def _check(self) -> None:
         topics, groups = self._names(acl_roles.TOPIC), self._names(acl_roles.GROUP)
@@ -124,11 +124,13 @@ class RequestedAcls(NamedTuple):
                 yield from acl_roles.allowing_acls(principal, self.operations, kind, name, prefixed=is_prefix)
             except ValueError as error:
                 raise typer.BadParameter(str(error), param_hint="--operation") from None
-        for topic in topics if self.producer else ():
-            yield from acl_roles.producer_acls(principal, topic, prefixed=prefixed)
+        if self.producer:
+            for topic in topics:
+                yield from acl_roles.producer_acls(principal, topic, prefixed=prefixed)
         for group in self._names(acl_roles.GROUP):
-            for topic in topics if self.consumer else ():
-                yield from acl_roles.consumer_acls(principal, topic, group, prefixed=prefixed)
+            if self.consumer:
+                for topic in topics:
+                    yield from acl_roles.consumer_acls(principal, topic, group, prefixed=prefixed)
             if self.handler:
                 yield from acl_roles.handler_acls(principal, group, topics, schedules=self.schedules, prefixed=prefixed)
 
@@ -189,11 +191,11 @@ def acl_facts(acl: pb.Acl) -> dict[str, str]:
 
 def print_acls(acls: Sequence[pb.Acl], *, json: bool, done: str = "") -> None:
     """Print ACLs as a table or as JSON. done: what has happened to them."""
-    rows = sorted((acl_facts(each) for each in acls), key=lambda row: (row["principal"], row["resource"], row["name"]))
+    rows = sorted((acl_facts(acl) for acl in acls), key=lambda row: (row["principal"], row["resource"], row["name"]))
     if json:
         common.print_json(rows)
         return
     if done:
         echo(f"{done} {len(rows)} ACL{'s' * (len(rows) != 1)}")
-    columns = [each.upper() for each in acl_facts(pb.Acl())]
+    columns = [name.upper() for name in acl_facts(pb.Acl())]
     common.print_lines(columns, [list(row.values()) for row in rows])

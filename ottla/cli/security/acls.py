@@ -99,10 +99,10 @@ def remove(
     """
     resources = options.named_resources(topic, group, transactional_id, cluster=cluster)
     names = allow or (), deny or (), operation or (), resources, host or (), schedule or ()
-    wanted = options.RequestedAcls(*names, prefixed, producer, consumer, handler)
-    if principal and any(wanted):
+    requested = options.RequestedAcls(*names, prefixed, producer, consumer, handler)
+    if principal and any(requested):
         raise typer.BadParameter("--principal removes all ACLs of a principal: use --allow or --deny to remove some")
-    filters = [pb.Acl(principal=principal)] if principal else wanted.to_acls()
+    filters = [pb.Acl(principal=principal)] if principal else requested.to_acls()
     removed = ask_admin(bootstrap, lambda admin: admin.delete_acls(filters))
     if not removed:
         common.fail("there is no such ACL: `ottla acls list` shows all")
@@ -126,7 +126,9 @@ def list_acls(
     ] or [pb.Acl(principal=principal)]
 
     async def work(admin: "Admin") -> list[pb.Acl]:
-        return list({acl.SerializeToString(): acl for each in filters for acl in await admin.acls(each)}.values())
+        return list(
+            {acl.SerializeToString(): acl for acl_filter in filters for acl in await admin.acls(acl_filter)}.values()
+        )
 
     options.print_acls(ask_admin(bootstrap, work), json=json)
 
@@ -153,7 +155,7 @@ def explain(
     if len(resources) != 1:
         raise typer.BadParameter("name one resource with --topic, --group, --transactional-id or --cluster")
     try:
-        wanted = pb.Acl(
+        requested = pb.Acl(
             principal=principal,
             permission=pb.ACL_PERMISSION_ALLOW,
             operation=acl_operation(operation),
@@ -163,35 +165,42 @@ def explain(
         )
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--operation") from None
-    found = ask_admin(bootstrap, lambda admin: admin.explain_access(principal, operation, *resources[0], host=host))
-    _print_explanation(wanted, found, json=json)
-    if not found.allowed:
-        if (wanted.operation, wanted.resource_type) == (pb.ACL_OPERATION_READ, pb.ACL_RESOURCE_TYPE_TOPIC):
-            _warn_of_copies(bootstrap, pb.Acl(principal=principal, resource_name=wanted.resource_name, host=host))
+    response = ask_admin(bootstrap, lambda admin: admin.explain_access(principal, operation, *resources[0], host=host))
+    _print_explanation(requested, response, json=json)
+    if not response.allowed:
+        if (requested.operation, requested.resource_type) == (pb.ACL_OPERATION_READ, pb.ACL_RESOURCE_TYPE_TOPIC):
+            _warn_of_copies(bootstrap, pb.Acl(principal=principal, resource_name=requested.resource_name, host=host))
         raise typer.Exit(1)
 
 
-def _print_explanation(wanted: pb.Acl, found: pb.ExplainAccessResponse, *, json: bool) -> None:
+def _print_explanation(requested: pb.Acl, response: pb.ExplainAccessResponse, *, json: bool) -> None:
     from ottla.cluster.security.authorization.standard_authorizer import NEEDS_CLUSTER_RIGHT
 
-    has_acl = found.HasField("acl")
+    has_acl = response.HasField("acl")
     remedy = ""
-    if not found.allowed:
-        remedy = f"ottla acls remove {_as_options(found.acl)}" if has_acl else f"ottla acls add {_as_options(wanted)}"
-        if found.reason == NEEDS_CLUSTER_RIGHT.reason:
-            remedy = f"ottla acls add {shlex.join(['--allow', wanted.principal, '--operation', 'alter', '--cluster'])}"
+    if not response.allowed:
+        remedy = (
+            f"ottla acls remove {_as_options(response.acl)}" if has_acl else f"ottla acls add {_as_options(requested)}"
+        )
+        if response.reason == NEEDS_CLUSTER_RIGHT.reason:
+            remedy = (
+                f"ottla acls add {shlex.join(['--allow', requested.principal, '--operation', 'alter', '--cluster'])}"
+            )
     facts = {
-        "allowed": found.allowed,
-        "reason": found.reason,
-        "acl": options.acl_facts(found.acl) if has_acl else None,
-        "related": [options.acl_facts(each) for each in found.related],
+        "allowed": response.allowed,
+        "reason": response.reason,
+        "acl": options.acl_facts(response.acl) if has_acl else None,
+        "related": [options.acl_facts(acl) for acl in response.related],
         "remedy": remedy,
     }
-    lines = [f"{'allowed' if found.allowed else 'denied'}: {found.reason}"]
+    lines = [f"{'allowed' if response.allowed else 'denied'}: {response.reason}"]
     if has_acl:
-        lines.append(f"  {_as_options(found.acl)}")
-    if found.related:
-        lines += ["other ACLs of this principal for this resource:", *(f"  {_as_options(it)}" for it in found.related)]
+        lines.append(f"  {_as_options(response.acl)}")
+    if response.related:
+        lines += [
+            "other ACLs of this principal for this resource:",
+            *(f"  {_as_options(acl)}" for acl in response.related),
+        ]
     if remedy:
         lines += ["this removes the denial:" if has_acl else "this allows it:", f"  {remedy}"]
     common.report(json, facts, *lines)

@@ -55,18 +55,18 @@ def create(
     node_ids = sorted({*range(1, nodes + 1), *(node or ())})
     if not node_ids and (host or not client):
         raise typer.BadParameter("give --nodes or --node" + ("" if host else ", or --client"))
-    made = CertificateFolder(folder, days)
-    made.create_authorities(cluster)
+    certificates = CertificateFolder(folder, days)
+    certificates.create_authorities(cluster)
     for node_id in node_ids:
-        made.create_node(node_id, [each.replace("{node}", str(node_id)) for each in host or ()], nodes_per_host)
+        certificates.create_node(node_id, [name.replace("{node}", str(node_id)) for name in host or ()], nodes_per_host)
     for name in client or ():
-        made.create_client(name)
-    lines = [f"wrote {path}" for path in made.written] or ["all files exist already"]
+        certificates.create_client(name)
+    lines = [f"wrote {path}" for path in certificates.written] or ["all files exist already"]
     if node_ids:
         lines.append(f"node {node_ids[0]} needs these settings, and listener.security.protocol.map:")
-        lines += [f"  \"{key}\" = '{value}'" for key, value in made.node_settings(node_ids[0]).items()]
-    settings = {str(node_id): made.node_settings(node_id) for node_id in node_ids}
-    common.report(json, {"written": list(map(str, made.written)), "settings": settings}, *lines)
+        lines += [f"  \"{key}\" = '{value}'" for key, value in certificates.node_settings(node_ids[0]).items()]
+    settings = {str(node_id): certificates.node_settings(node_id) for node_id in node_ids}
+    common.report(json, {"written": list(map(str, certificates.written)), "settings": settings}, *lines)
 
 
 @app.command()
@@ -84,9 +84,11 @@ def renew(
     """
     from ottla.certificates.certificate_folder import CertificateFolder
 
-    made = CertificateFolder(folder, days)
-    made.renew_all(authorities=ca)
-    common.report(json, {"written": list(map(str, made.written))}, *(f"wrote {path}" for path in made.written))
+    certificates = CertificateFolder(folder, days)
+    certificates.renew_all(authorities=ca)
+    common.report(
+        json, {"written": list(map(str, certificates.written))}, *(f"wrote {path}" for path in certificates.written)
+    )
 
 
 @app.command()
@@ -98,16 +100,25 @@ def show(
     """Show the names and the expiry of certificates. Exit code 1 if one has expired."""
     from ottla.certificates.certificate_folder import summarize_certificates
 
-    found, now = summarize_certificates(file or folder), datetime.now(UTC)
+    summaries, now = summarize_certificates(file or folder), datetime.now(UTC)
     if json:
         common.print_json(
-            [{**each._asdict(), "file": str(each.file), "days_left": (each.expires - now).days} for each in found]
+            [
+                {**summary._asdict(), "file": str(summary.file), "days_left": (summary.expires - now).days}
+                for summary in summaries
+            ]
         )
     else:
         rows = [
-            (each.file.name, f"{each.expires:%Y-%m-%d}", (each.expires - now).days, each.subject, " ".join(each.names))
-            for each in found
+            (
+                summary.file.name,
+                f"{summary.expires:%Y-%m-%d}",
+                (summary.expires - now).days,
+                summary.subject,
+                " ".join(summary.names),
+            )
+            for summary in summaries
         ]
         common.print_lines(("FILE", "EXPIRES", "DAYS LEFT", "SUBJECT", "NAMES"), rows)
-    if expired := [each.file.name for each in found if each.expires < now]:
+    if expired := [summary.file.name for summary in summaries if summary.expires < now]:
         common.fail(f"expired: {', '.join(expired)}")

@@ -39,7 +39,7 @@ async def warnings(admin: "Admin", denied: pb.Acl) -> list[str]:
     ]
     lines = []
     if readable:
-        words = ["--deny", principal, "--operation", "read", *(word for it in readable for word in ("--topic", it))]
+        words = ["--deny", principal, "--operation", "read", *(word for copy in readable for word in ("--topic", copy))]
         lines.append(
             f"warning: {principal} can read failed records of {name} in {', '.join(readable)}. This denies it:"
         )

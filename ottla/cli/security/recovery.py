@@ -41,7 +41,10 @@ def recover_user(
     ask_node(data_dir, ResetPassword(password_changes(name, password)))
     shown = {"password": password} if generate else {}
     common.report(
-        json, {"name": name, **shown}, f"set the password of {name}", *(f"password: {it}" for it in shown.values())
+        json,
+        {"name": name, **shown},
+        f"set the password of {name}",
+        *(f"password: {value}" for value in shown.values()),
     )
 
 
@@ -63,5 +66,5 @@ def recover_acls(
     if not principal.startswith("User:") or principal in ("User:", "User:*"):
         raise typer.BadParameter("name one user, as User:NAME", param_hint="--principal")
     result = ask_node(data_dir, RestoreAccess(principal))
-    lines = [*(f"added: {each}" for each in result.created), *(f"removed: {each}" for each in result.deleted)]
+    lines = [*(f"added: {acl}" for acl in result.created), *(f"removed: {acl}" for acl in result.deleted)]
     common.report(json, {"added": result.created, "removed": result.deleted}, *lines)

@@ -102,8 +102,8 @@ def rotate(
         await admin.set_password(
             name,
             password,
-            mechanisms=[mechanism_name(each.mechanism) for each in user.credentials],
-            iterations=max(each.iterations for each in user.credentials),
+            mechanisms=[mechanism_name(credential.mechanism) for credential in user.credentials],
+            iterations=max(credential.iterations for credential in user.credentials),
         )
 
     ask_admin(bootstrap, work)
@@ -121,13 +121,13 @@ def delete(name: UserName, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRA
 def list_users(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """List the users that have a password, with their mechanisms and iterations."""
     users = {
-        user.name: {mechanism_name(each.mechanism): each.iterations for each in user.credentials}
+        user.name: {mechanism_name(credential.mechanism): credential.iterations for credential in user.credentials}
         for user in ask_admin(bootstrap, lambda admin: admin.users())
     }
     if json:
-        common.print_json([{"name": name, "iterations": found} for name, found in users.items()])
+        common.print_json([{"name": name, "iterations": iterations} for name, iterations in users.items()])
     else:
-        rows = [(name, *(found.get(each) for each in MECHANISMS)) for name, found in users.items()]
+        rows = [(name, *(iterations.get(mechanism) for mechanism in MECHANISMS)) for name, iterations in users.items()]
         common.print_table(["USER", *MECHANISMS], rows)
 
 
