@@ -1,8 +1,10 @@
 """`ottla cluster rebalance`: spreads replicas and leaders evenly over the nodes."""
 
 from collections import Counter
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 import typer
 
 from ottla.cli import common
@@ -12,6 +14,39 @@ from ottla.cli.terminal import echo
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
     from ottla.client.maintenance.reassignment_plan import RebalancePlan
+
+
+class NodeLoad(msgspec.Struct, frozen=True):
+    """How many replicas and preferred leaders a node has before and after a rebalance."""
+
+    node_id: int
+    host: str
+    replicas_before: int
+    leaders_before: int
+    replicas: int
+    leaders: int
+
+
+class PlannedMove(msgspec.Struct, frozen=True):
+    """The new and the old replicas of a partition, each with the preferred leader first."""
+
+    topic: str
+    partition: int
+    replicas: Sequence[int]
+    replicas_before: Sequence[int]
+
+
+class RebalanceReport(msgspec.Struct):
+    """The plan and the outcome of a rebalance. `--json` prints these fields."""
+
+    nodes: list[NodeLoad]
+    moves: list[PlannedMove]
+    copied_replicas: int
+    changed_leaders: int
+    warnings: list[str]
+    dry_run: bool
+    errors: list[str] = []
+    """The reasons for the moves and elections that were refused."""
 
 
 def rebalance(
@@ -41,25 +76,28 @@ def rebalance(
     Exit code 1 if a node is down, or if a move or an election was rejected.
     """
 
-    async def work() -> dict[str, Any]:
+    async def work() -> RebalanceReport:
         from ottla.client.admin import Admin
         from ottla.client.maintenance.reassignment_plan import plan_rebalance
 
         async with Admin(bootstrap) as admin:
             with common.waiting("planning"):
                 plan = await plan_rebalance(admin)
-            facts = _facts(plan)
+            report = _describe_plan(plan, dry_run=dry_run)
             if not json:
-                _show_plan(facts, with_moves=dry_run)
-            errors = [] if dry_run else await execute_rebalance(admin, plan.moves, throttle)
-            return facts | {"dry_run": dry_run, "errors": errors}
+                _show_plan(report)
+            if not dry_run:
+                report.errors = await execute_rebalance(admin, plan.moves, throttle)
+            return report
 
-    facts = common.run(work())
-    outcome = "dry run: nothing was changed" if dry_run else "incomplete" if facts["errors"] else "done"
-    common.report(json, facts, outcome)
-    for message in () if json else facts["warnings"] + facts["errors"]:
-        echo(f"ottla: {message}", err=True)
-    if facts["errors"]:
+    report = common.run(work())
+    if json:
+        common.print_json(report)
+    else:
+        echo("dry run: nothing was changed" if dry_run else "incomplete" if report.errors else "done")
+        for message in report.warnings + report.errors:
+            echo(f"ottla: {message}", err=True)
+    if report.errors:
         raise typer.Exit(1)
 
 
@@ -90,44 +128,52 @@ async def _throttle(admin: "Admin", moves: Moves, rate: int) -> None:
     await throttle(admin, sources, targets, rate)
 
 
-def _facts(plan: "RebalancePlan") -> dict[str, Any]:
+def _describe_plan(plan: "RebalancePlan", *, dry_run: bool) -> RebalanceReport:
     from ottla.client.maintenance.shared_hosts import shared_host_warnings
 
     after = [old._replace(replicas=plan.moves.get((old.topic, old.partition), old.replicas)) for old in plan.partitions]
     changes = [(old, new) for old, new in zip(plan.partitions, after, strict=True) if old != new]
-    counts = {}
-    for suffix, partitions in (("_before", plan.partitions), ("", after)):
-        counts[f"replicas{suffix}"] = Counter(broker for partition in partitions for broker in partition.replicas)
-        counts[f"leaders{suffix}"] = Counter(partition.replicas[0] for partition in partitions)
-    return {
-        "nodes": [
-            {"node_id": broker.node_id, "host": broker.broker_host}
-            | {name: count[broker.node_id] for name, count in counts.items()}
+    replicas_before = Counter(broker for partition in plan.partitions for broker in partition.replicas)
+    leaders_before = Counter(partition.replicas[0] for partition in plan.partitions)
+    replicas = Counter(broker for partition in after for broker in partition.replicas)
+    leaders = Counter(partition.replicas[0] for partition in after)
+    return RebalanceReport(
+        nodes=[
+            NodeLoad(
+                node_id=broker.node_id,
+                host=broker.broker_host,
+                replicas_before=replicas_before[broker.node_id],
+                leaders_before=leaders_before[broker.node_id],
+                replicas=replicas[broker.node_id],
+                leaders=leaders[broker.node_id],
+            )
             for broker in sorted(plan.brokers, key=lambda broker: broker.broker_host)
         ],
-        "moves": [new._asdict() | {"replicas_before": old.replicas} for old, new in changes],
-        "copied_replicas": sum(len(set(new.replicas) - set(old.replicas)) for old, new in changes),
-        "changed_leaders": sum(new.replicas[0] != old.replicas[0] for old, new in changes),
-        "warnings": shared_host_warnings(plan.brokers, after),
-    }
+        moves=[PlannedMove(new.topic, new.partition, new.replicas, old.replicas) for old, new in changes],
+        copied_replicas=sum(len(set(new.replicas) - set(old.replicas)) for old, new in changes),
+        changed_leaders=sum(new.replicas[0] != old.replicas[0] for old, new in changes),
+        warnings=shared_host_warnings(plan.brokers, after),
+        dry_run=dry_run,
+    )
 
 
-def _show_plan(facts: dict[str, Any], *, with_moves: bool) -> None:
-    if not facts["moves"]:
+def _show_plan(report: RebalanceReport) -> None:
+    if not report.moves:
         echo("no new moves are needed")
         return
-    for move in facts["moves"] if with_moves else ():
-        echo(f"{move['topic']}-{move['partition']}: {id_list(move['replicas_before'])} -> {id_list(move['replicas'])}")
+    if report.dry_run:
+        for move in report.moves:
+            echo(f"{move.topic}-{move.partition}: {id_list(move.replicas_before)} -> {id_list(move.replicas)}")
     common.print_table(
         ["HOST", "NODE", "REPLICAS", "LEADERS"],
         [
             (
-                node["host"] or "-",
-                node["node_id"],
-                f"{node['replicas_before']} -> {node['replicas']}",
-                f"{node['leaders_before']} -> {node['leaders']}",
+                node.host or "-",
+                node.node_id,
+                f"{node.replicas_before} -> {node.replicas}",
+                f"{node.leaders_before} -> {node.leaders}",
             )
-            for node in facts["nodes"]
+            for node in report.nodes
         ],
     )
-    echo(f"replicas to copy: {facts['copied_replicas']}, leaders to change: {facts['changed_leaders']}")
+    echo(f"replicas to copy: {report.copied_replicas}, leaders to change: {report.changed_leaders}")
