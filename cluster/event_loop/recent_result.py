@@ -1,26 +1,18 @@
 """Lets many callers share the result of a slow operation for a short time."""
 
 import asyncio
-from typing import Generic, Protocol, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import Generic, TypeVar
 
 T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
-
-
-class ResultSource(Protocol[T_co]):
-    """A slow operation, such as a request to all nodes."""
-
-    async def fetch_result(self) -> T_co:
-        """Run the operation."""
-        ...
 
 
 class RecentResult(Generic[T]):
     """Repeats an operation only if its last run began at least `max_age_s` ago. One run is in progress at a time."""
 
-    def __init__(self, source: ResultSource[T], max_age_s: float) -> None:
+    def __init__(self, operation: Callable[[], Awaitable[T]], max_age_s: float) -> None:
         self.max_age_s = max_age_s
-        self._source = source
+        self._operation = operation
         self._running = asyncio.Lock()
         self._last: tuple[float, T] | None = None
 
@@ -31,5 +23,5 @@ class RecentResult(Generic[T]):
         async with self._running:
             if self._last is None or called_s - self._last[0] >= self.max_age_s:
                 began_s = loop.time()
-                self._last = began_s, await self._source.fetch_result()
+                self._last = began_s, await self._operation()
             return self._last[1]

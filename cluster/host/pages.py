@@ -61,13 +61,13 @@ class _HealthPage:
     def __init__(self, nodes: _NodePages, path: str) -> None:
         self._nodes = nodes
         self._path = path
-        self._recent = RecentResult(self, FRESH_S)
+        self._recent = RecentResult(self._merge_health, FRESH_S)
         self._final: HttpResponse | None = None
 
     async def get(self, _request: HttpRequest, /) -> HttpResponse:
         return self._final or await self._recent.get_recent()
 
-    async def fetch_result(self) -> HttpResponse:
+    async def _merge_health(self) -> HttpResponse:
         key = HEALTH_KEYS[self._path]
         bodies = await self._nodes.query_all(PageQuery(self._path), HEALTH_TIMEOUT_S)
         silent = {key: False, "reason": "it does not answer"}
@@ -88,8 +88,8 @@ class _HealthPage:
 
 class _MetricsPage:
     def __init__(self, nodes: _NodePages, path: str) -> None:
-        self._plain = RecentResult(_MergedMetrics(nodes, PageQuery(path, PLAIN)), FRESH_S)
-        self._openmetrics = RecentResult(_MergedMetrics(nodes, PageQuery(path, OPENMETRICS)), FRESH_S)
+        self._plain = RecentResult(_MergedMetrics(nodes, PageQuery(path, PLAIN)).fetch, FRESH_S)
+        self._openmetrics = RecentResult(_MergedMetrics(nodes, PageQuery(path, OPENMETRICS)).fetch, FRESH_S)
 
     async def get(self, request: HttpRequest, /) -> HttpResponse:
         wants_openmetrics = "application/openmetrics-text" in request.headers.get("accept", "")
@@ -101,7 +101,7 @@ class _MergedMetrics:
         self._nodes = nodes
         self._query = query
 
-    async def fetch_result(self) -> HttpResponse:
+    async def fetch(self) -> HttpResponse:
         bodies = await self._nodes.query_all(self._query, METRICS_TIMEOUT_S)
         pages = [body or _not_ready(node_id) for node_id, body in bodies.items()]
         content_type = self._query.accept

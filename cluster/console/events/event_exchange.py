@@ -48,7 +48,7 @@ class EventExchange:
         self._peers = rpc.register(GET_EVENTS, self)
         self._buffer_id = uuid4().hex
         self._positions: dict[int, EventPosition] = {}
-        self._missing_nodes = RecentResult(self, FRESH_S)
+        self._last_refresh = RecentResult(self._fetch_from_all, FRESH_S)
 
     async def handle_rpc(self, position: EventPosition) -> NewEvents:
         """Return the events after a position."""
@@ -56,11 +56,11 @@ class EventExchange:
         events = self.buffer.events_after(position.sequence if position.buffer_id == self._buffer_id else 0)
         return NewEvents(events, EventPosition(self._buffer_id, self.buffer.sequence))
 
-    async def fetch_events(self) -> list[int]:
-        """Bring the buffer up to date, at most twice a second. Returns the nodes that have not answered."""
-        return await self._missing_nodes.get_recent()
+    async def refresh_buffer(self) -> list[int]:
+        """Bring the buffer up to date, at most twice a second. Returns the ids of the nodes that did not answer."""
+        return await self._last_refresh.get_recent()
 
-    async def fetch_result(self) -> list[int]:
+    async def _fetch_from_all(self) -> list[int]:
         """Fetch the events now, and return the nodes that have not answered."""
         self._recorder.record_counted_errors()
         others = sorted(self._metadata.image.brokers.keys() - {self._node_id})

@@ -55,7 +55,7 @@ class EventRoutes:
     @route("GET", "/events")
     async def list_events(self, caller: Caller, request: EventsRequest) -> EventList:
         """List the latest events of all nodes: elections, fencing, changes of leaders and ISRs, steps of failovers."""
-        missing = await self._fetch_events(caller)
+        missing_nodes = await self._authorize_and_refresh(caller)
         latest = self._exchange.buffer.events_by_time(request.kind)[::-1][: request.limit]
         events = [
             replace(
@@ -64,12 +64,12 @@ class EventRoutes:
             )
             async for event in in_slices(latest)
         ]
-        return EventList(events, missing)
+        return EventList(events, missing_nodes)
 
     @route("GET", "/failovers")
     async def list_failovers(self, caller: Caller, request: FailoversRequest) -> FailoverList:
         """List the latest failovers with the measured time of each step."""
-        missing = await self._fetch_events(caller)
+        missing_nodes = await self._authorize_and_refresh(caller)
         buffer = self._exchange.buffer
         assembler = FailoverAssembler(buffer.events_by_time(), buffer.complete_after_ms(STEP_KINDS))
         latest = assembler.latest_failovers(request.limit)
@@ -79,11 +79,11 @@ class EventRoutes:
                 selected,
                 partitions=[partition for partition in selected.partitions if self._shows(caller, partition.topic)],
             )
-        return FailoverList([replace(failover, partitions=[]) for failover in latest], selected, missing)
+        return FailoverList([replace(failover, partitions=[]) for failover in latest], selected, missing_nodes)
 
-    async def _fetch_events(self, caller: Caller) -> list[int]:
+    async def _authorize_and_refresh(self, caller: Caller) -> list[int]:
         self._authorizer.authorize(caller, "DescribeQuorum", CLUSTER, CLUSTER_NAME)
-        return await self._exchange.fetch_events()
+        return await self._exchange.refresh_buffer()
 
     def _shows(self, caller: Caller, topic: str) -> bool:
         return self._authorizer.allows(caller, "Metadata", TOPIC, topic)

@@ -74,7 +74,7 @@ class QuorumRoutes:
     async def show_quorum(self, caller: Caller, _request: NoParameters) -> QuorumView:
         """Show the term, the leader, the progress of each member and the latest elections, also without a leader."""
         self._authorizer.authorize(caller, "DescribeQuorum", CLUSTER, CLUSTER_NAME)
-        states, _ = await asyncio.gather(self._states.ask_members(), self._exchange.fetch_events())
+        states, _ = await asyncio.gather(self._states.ask_members(), self._exchange.refresh_buffer())
         return describe_quorum(self._driver.node_id, states, self._exchange.buffer.events_by_time(["quorum_role"]))
 
     @route("GET", "/quorum/log")

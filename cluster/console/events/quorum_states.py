@@ -33,7 +33,7 @@ class QuorumStates:
         self._driver = driver
         self._clock = clock
         self._peers = rpc.register(GET_QUORUM_STATE, self)
-        self._states = RecentResult(self, FRESH_S)
+        self._states = RecentResult(self._fetch_states, FRESH_S)
 
     async def handle_rpc(self, _request: None) -> QuorumState:
         """Return this node's state."""
@@ -43,7 +43,7 @@ class QuorumStates:
         """Return the states of this node and of the members that answer, at most half a second old."""
         return await self._states.get_recent()
 
-    async def fetch_result(self) -> dict[int, QuorumState]:
+    async def _fetch_states(self) -> dict[int, QuorumState]:
         """Ask all members now."""
         nodes = {self._driver.node_id, *(member.node_id for member in self._driver.node.membership.members)}
         states = await asyncio.gather(

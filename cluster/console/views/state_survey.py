@@ -38,7 +38,7 @@ class StateSurvey:
         self.node = observer.node
         self._observer = observer
         self._timestamps = timestamps
-        self._recent = RecentResult(self, FRESH_S)
+        self._recent = RecentResult(self._refresh, FRESH_S)
         self._state: SurveyedCluster | None = None
         self._answers: dict[int, _Answer] = {}
         self._asking: set[int] = set()
@@ -61,7 +61,7 @@ class StateSurvey:
         """Return a short timeout for a node that still owes its state, because it may be paused."""
         return WAIT_S if node_id in self._asking else 3 * WAIT_S
 
-    async def fetch_result(self) -> SurveyedCluster:
+    async def _refresh(self) -> SurveyedCluster:
         """Ask all nodes now."""
         state = self._state = await self._survey()
         replicas = sum(len(topic.replicas) for node in state.nodes.values() for topic in node.topics.values())

@@ -11,7 +11,7 @@ class _SlowCounter:
         self._takes_s = takes_s
         self._runs = 0
 
-    async def fetch_result(self) -> int:
+    async def count(self) -> int:
         await asyncio.sleep(self._takes_s)
         self._runs += 1
         return self._runs
@@ -19,7 +19,7 @@ class _SlowCounter:
 
 def test_a_result_is_shared_until_it_is_too_old() -> None:
     async def scenario() -> list[int]:
-        recent, found = RecentResult(_SlowCounter(0.1), 1.0), []
+        recent, found = RecentResult(_SlowCounter(0.1).count, 1.0), []
         for pause_s in (0, 0.8, 0.2, 0.5):
             await asyncio.sleep(pause_s)
             found.append(await recent.get_recent())
@@ -30,7 +30,7 @@ def test_a_result_is_shared_until_it_is_too_old() -> None:
 
 def test_waiting_callers_do_not_each_repeat_a_slow_operation() -> None:
     async def scenario() -> list[int]:
-        recent = RecentResult(_SlowCounter(3.0), 1.0)
+        recent = RecentResult(_SlowCounter(3.0).count, 1.0)
         return await asyncio.gather(*(recent.get_recent() for _ in range(4)))
 
     assert simulate(scenario()) == [1, 1, 1, 1]

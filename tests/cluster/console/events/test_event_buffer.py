@@ -76,7 +76,7 @@ def test_the_earliest_report_of_an_entry_is_kept_and_a_known_one_is_not_passed_o
 
 
 async def test_events_and_failovers_name_only_topics_that_the_caller_may_describe() -> None:
-    async def fetch_events() -> list[int]:
+    async def refresh_buffer() -> list[int]:
         return []
 
     buffer = EventBuffer()
@@ -84,7 +84,7 @@ async def test_events_and_failovers_name_only_topics_that_the_caller_may_describ
     buffer.add_event(ClusterEvent(5, "fenced", 2, 1, offset=7))
     buffer.add_event(ClusterEvent(6, "takeover", 2, 1, partitions=partitions))
     acls = [allow(Operation.DESCRIBE, CLUSTER), allow(Operation.DESCRIBE, TOPIC, "orders")]
-    exchange = cast("Any", SimpleNamespace(buffer=buffer, fetch_events=fetch_events))
+    exchange = cast("Any", SimpleNamespace(buffer=buffer, refresh_buffer=refresh_buffer))
     routes, caller = EventRoutes(exchange, loaded(MetadataCache(image_of(acls)))), Caller(ANONYMOUS, "::1", "", "")
     for shown in (
         await routes.list_events(caller, EventsRequest()),
