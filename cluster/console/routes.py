@@ -28,7 +28,7 @@ MethodT = TypeVar("MethodT", bound=Callable[..., Any])
 
 
 class ApiRequest(msgspec.Struct, frozen=True):
-    """A request of a caller who has been identified. path: after PREFIX. Path and query are still percent-encoded."""
+    """A request of a caller who has been identified. `path` follows PREFIX; it and `query` are percent-encoded."""
 
     method: str
     path: str

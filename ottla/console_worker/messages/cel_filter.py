@@ -47,7 +47,7 @@ class CelFilter:
             ) from None
 
     def is_true_for(self, variables: dict[str, Any]) -> bool:
-        """Evaluate the expression. Raises CelFilterError, for example if the value lacks a field, and CelMemoryError."""
+        """Evaluate the expression. Raises CelFilterError, such as for a missing field, and CelMemoryError."""
         try:
             result = self._program.eval(data=variables)
             value = result.value()
