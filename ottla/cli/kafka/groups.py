@@ -39,6 +39,10 @@ def kafka_consumer_groups(context: typer.Context) -> None:
             parser.error(f"Invalid {name} list '{getattr(args, name)}'. Valid {name}s are: {', '.join(known)}")
     if not args.list and not args.group and not args.all_groups:
         parser.error("--group or --all-groups is needed")
+    if args.dry_run and args.execute:
+        parser.error("use only one of --dry-run and --execute")
+    if args.delete and args.topic:
+        parser.error("--delete removes a group with its offsets in all topics; for one --topic, use --delete-offsets")
     work = _list if args.list else _describe if args.describe else _delete if args.delete else _delete_offsets
     if args.reset_offsets:
         try:

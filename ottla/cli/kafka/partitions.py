@@ -86,6 +86,9 @@ def kafka_leader_election(context: typer.Context) -> None:
     args = parser.parse_args(context.args)
     if (args.topic is None) != (args.partition is None):
         parser.error("--topic and --partition must be used together")
+    if args.path_to_json_file == []:
+        # A request without partitions would elect in all of them, and an unclean election loses records.
+        parser.error("--path-to-json-file names no partition; --all-topic-partitions selects all")
     partitions = [(entry["topic"], entry["partition"]) for entry in args.path_to_json_file or ()]
     if args.topic is not None:
         partitions = [(args.topic, args.partition)]

@@ -101,3 +101,11 @@ def test_preferred_leaders_are_elected(ottla: Ottla, kafka: str) -> None:
     assert ottla(f"{tool} --topic led --partition 9").code == 1
     assert ottla(f"{tool} --topic led").code == 1
     assert ottla(f"{tool} --all-topic-partitions").code == 0
+
+
+def test_a_file_without_partitions_does_not_elect_in_all_partitions(ottla: Ottla, kafka: str, tmp_path: Path) -> None:
+    empty = tmp_path / "empty.json"
+    empty.write_text('{"partitions": []}')
+    done = ottla(f"kafka-leader-election {kafka} --election-type unclean --path-to-json-file {empty}")
+    assert done.code == 1
+    assert "names no partition" in done.err

@@ -163,6 +163,8 @@ def test_a_failed_node_is_reported_with_its_last_log_lines(tmp_path: Path) -> No
         ("kafka-get-offsets --topic t --time soon", 1, "Malformed time argument soon. Please"),
         ("kafka-consumer-groups --list --state odd", 1, "Invalid state list 'odd'. Valid"),
         ("kafka-consumer-groups --group g --reset-offsets --to-latest", 1, "--all-topics"),
+        ("kafka-consumer-groups --group g --reset-offsets --all-topics --to-latest --dry-run --execute", 1, "only one"),
+        ("kafka-consumer-groups --group g --delete --topic t", 1, "use --delete-offsets"),
         ("topics create t --partitions 0", 2, "0 is invalid: use at least 1, or -1"),
         ("groups list --state odd", 2, "'odd' is none of Empty, "),
         ("groups list --type odd", 2, "'odd' is none of classic, consumer"),
