@@ -79,7 +79,7 @@ class ClusterCollector:
         self.reporters = peers.register(ASK_REPORTER, reporter)
         self._metadata = metadata
         self._now_wall_ms = clock.wall_ms
-        self._facts = RecentResult(self._collect_facts, FRESH_S)
+        self._facts = RecentResult(self.collect_facts, FRESH_S)
         self._timestamps = NextRecordTimestamps(self.reporters, TIMEOUT_S)
 
     async def facts(self) -> ClusterFacts:
@@ -98,7 +98,7 @@ class ClusterCollector:
         replies = await asyncio.gather(*(self._ask(node_id, GetScrapeAge()) for node_id in lower))
         return is_first(window_s, [reply.scrape_age_s for reply in replies])
 
-    async def _collect_facts(self) -> ClusterFacts:
+    async def collect_facts(self) -> ClusterFacts:
         """Ask all unfenced nodes now."""
         image = self._metadata.image
         others = [broker.node_id for broker in image.brokers.values() if not broker.fenced]

@@ -44,7 +44,7 @@ class NodeSurvey:
         self._broker = broker
         self._counters = counters
         self._connections = connections
-        self._snapshots = RecentResult(self.take_snapshot, FRESH_S)
+        self._snapshots = RecentResult(self._take_snapshot, FRESH_S)
         self._window_start_s = -RECENT_S
         self._previous_window: dict[str, Durations] = {}
         self._current_window: dict[str, Durations] = {}
@@ -60,7 +60,7 @@ class NodeSurvey:
         """Return facts that are at most a second old."""
         return await self._snapshots.get_recent()
 
-    async def take_snapshot(self) -> NodeSnapshot:
+    async def _take_snapshot(self) -> NodeSnapshot:
         """Collect the facts now."""
         broker, now_s = self._broker, asyncio.get_running_loop().time()
         partitions = list(broker.replicas.partitions.values())

@@ -232,7 +232,7 @@ def consume(
             topic,
             partitions=partition,
             start=start,
-            wanted=record_filter,
+            matches=record_filter,
             max_messages=max_messages,
             exit_at_end=exit_at_end,
             isolation_level=isolation_level,

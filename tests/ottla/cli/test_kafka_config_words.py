@@ -4,14 +4,14 @@ import pytest
 from typer.testing import CliRunner
 
 from ottla.cli.kafka.entities import Entities, add_options, entities
-from ottla.cli.kafka.options import one_of, parser
+from ottla.cli.kafka.options import one_of, tool_parser
 from ottla.cli.kafka.quotas import java_double, line_of
 from ottla.cli.main.program import app
 from ottla.v1 import admin_pb2 as pb
 
 
 def meant(*words: str, action: str = "--describe") -> Entities:
-    made = parser("kafka-configs", "")
+    made = tool_parser("kafka-configs", "")
     one_of(made, "describe", "alter")
     add_options(made)
     return entities(made, made.parse_args(["--bootstrap-server", "x:1", action, *words]))

@@ -12,7 +12,7 @@ import grpc.aio
 import pytest
 
 from ottla import Admin, AuthenticationError, ClientConfig, ClientConfigError, Consumer, Embedded, Producer
-from ottla.cli.kafka.options import client_config, parser
+from ottla.cli.kafka.options import client_config, tool_parser
 from ottla.client.cluster_view import DEFAULT_BOOTSTRAP, ClusterView, addresses_and_config
 from ottla.client.security import client_config as config_module
 from ottla.v1 import admin_pb2
@@ -88,7 +88,7 @@ def test_the_properties_of_kafkas_tools_give_the_login(tmp_path: Path) -> None:
         '    username="anna" \\\n    password="a=b c";\n',
         encoding="utf-8",
     )
-    config = client_config(parser("x", "").parse_args(["--bootstrap-server=a:1", f"--command-config={file}"]))
+    config = client_config(tool_parser("x", "").parse_args(["--bootstrap-server=a:1", f"--command-config={file}"]))
     assert config is not None
     found = config.credentials()
     assert (found.user, found.password.reveal(), found.mechanism) == ("anna", "a=b c", "PLAIN")

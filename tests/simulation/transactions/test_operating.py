@@ -198,7 +198,7 @@ async def test_a_group_is_stuck_only_before_a_committed_record() -> None:
     async with operated() as (cluster, admin, producer):
 
         async def lags() -> set[int]:
-            (group,) = (await cluster.leader(TOPIC, 1).survey.take_snapshot()).groups
+            (group,) = (await cluster.leader(TOPIC, 1).survey.collect_facts()).groups
             return {group.lags[0].lag, (await survey(admin, "g", 0)).lag}
 
         await producer.send("a")
