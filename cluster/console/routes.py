@@ -108,7 +108,11 @@ def _decode_segment(segment: str) -> str:
 
 
 def route(method: str, pattern: str) -> Callable[[MethodT], MethodT]:
-    """Mark a method as an operation of the API. pattern: the path after PREFIX, with `{field}` for a variable part."""
+    """Mark a method as an operation of the API.
+
+    Args:
+        pattern: The path after PREFIX, with `{field}` for a variable part.
+    """
 
     def mark(function: MethodT) -> MethodT:
         vars(function)["api_route"] = (method, pattern)

@@ -26,7 +26,11 @@ class ClusterCounts(NamedTuple):
 
 
 async def count_cluster(image: MetadataImage, min_isr: Callable[[str], int]) -> ClusterCounts:
-    """Count brokers and partitions in `image`. min_isr: returns a topic's min.insync.replicas."""
+    """Count brokers and partitions in `image`.
+
+    Args:
+        min_isr: Returns a topic's min.insync.replicas.
+    """
     partitions = offline = not_preferred = under_replicated = under_min = 0
     async for topic, _, partition in in_slices(image.partitions()):
         partitions += 1

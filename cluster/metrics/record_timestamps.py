@@ -20,7 +20,11 @@ class NextRecordTimestamps:
         """The result of the last lookup."""
 
     async def look_up(self, image: MetadataImage, behind: Mapping[CommittedPosition, int]) -> None:
-        """Look up the records at these positions. behind: each with the high watermark of its partition."""
+        """Look up the records at these positions.
+
+        Args:
+            behind: Each with the high watermark of its partition.
+        """
         known, self.records = self.records, {}
         by_leader: dict[int, list[CommittedPosition]] = {}
         async for position, high_watermark in in_slices(behind.items()):

@@ -33,8 +33,9 @@ class ScrapeTimes:
 def is_first(window_s: float, lower: Iterable[float | None]) -> bool:
     """Return whether this node reports the cluster's metrics.
 
-    lower: for each node with a lower id, the seconds since its last scrape, None if it does not answer. On its first
-    scrape, a node cannot rule out that a live node with a lower id is about to be scraped, so it reports them from the
-    second scrape on.
+    Args:
+        lower: For each node with a lower id, the seconds since its last scrape, None if it does not answer. On its
+            first scrape, a node cannot rule out that a live node with a lower id is about to be scraped, so it reports
+            them from the second scrape on.
     """
     return not any(ago_s is not None and ago_s <= window_s for ago_s in lower)

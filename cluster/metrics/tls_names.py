@@ -15,7 +15,11 @@ _COUNTED = (
 
 
 def tls_families(listeners: Sequence[tuple[str, TlsCounters]], now_s: float) -> Iterator[Family]:
-    """Yield the metrics of these listeners. now_s: seconds since the epoch."""
+    """Yield the metrics of these listeners.
+
+    Args:
+        now_s: Seconds since the epoch.
+    """
     if not listeners:
         return
     yield Family(

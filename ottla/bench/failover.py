@@ -104,8 +104,10 @@ class _Stream:
 async def failover(
     cluster: LocalCluster, topic: str, *, how: str, rounds: int, rate: int, progress: Progress
 ) -> FailoverFigures:
-    """Stop the current leader in each round, and measure. how: kill (SIGKILL), pause (SIGSTOP) or stop (SIGTERM).
-    Raises OttlaError.
+    """Stop the current leader in each round, and measure. Raises OttlaError.
+
+    Args:
+        how: Kill (SIGKILL), pause (SIGSTOP) or stop (SIGTERM).
     """
     done: list[Round] = []
     access = cluster.admin_access()

@@ -19,8 +19,9 @@ from ottla.console_worker.messages.search_operations import MessageSearchOperati
 def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings) -> list[object]:
     """Create the objects, without I/O. They serve all users, so their caches need the caller in the key.
 
-    bootstrap: the peer listeners of all nodes; the worker keeps this list current. An SDK client that an operation
-    creates with it acts as the caller of that request, and must end with the request.
+    Args:
+        bootstrap: The peer listeners of all nodes; the worker keeps this list current. An SDK client that an operation
+            creates with it acts as the caller of that request, and must end with the request.
     """
     viewer, handler_topics = RecordViewer(settings), HandlerTopicCache()
     return [

@@ -64,7 +64,8 @@ class LocalCluster:
     ) -> Self:
         """Create the files of a new cluster. Raises LocalClusterError, also if one of its ports is in use.
 
-        secure: with TLS, logins, ACLs and an audit log.
+        Args:
+            secure: With TLS, logins, ACLs and an audit log.
         """
         check_ports(base_port, nodes)
         write_configs(folder, nodes, base_port, settings or {}, secure=secure)
@@ -115,9 +116,12 @@ class LocalCluster:
         return started
 
     async def up(self, started: Sequence[LocalNode] | None = None, *, timeout_s: float = UP_TIMEOUT_S) -> None:
-        """Wait until all nodes serve. started: the result of `start_stopped`; None calls it.
+        """Wait until all nodes serve.
 
         Raises LocalClusterError. An interrupt stops the started nodes.
+
+        Args:
+            started: The result of `start_stopped`; None calls it.
         """
         if started is None:
             started = self.start_stopped()

@@ -49,7 +49,12 @@ class ComposeSecrets:
         self._prometheus_password = self._files.folder / f"{PROMETHEUS}.password"
 
     def distribute_secrets(self, host: str, clients_on_host: Path, *, renew: bool = False) -> None:
-        """Create what is missing. host: the address of the published ports. renew: replace all certificates."""
+        """Create what is missing.
+
+        Args:
+            host: The address of the published ports.
+            renew: Replace all certificates.
+        """
         self._files.create_secrets(NODE_IDS, ["node{node}", ALIAS, host])
         if renew:
             self._certs.renew_all()

@@ -27,7 +27,11 @@ def can_fork() -> bool:
 
 
 def fork_node(config: Path, log: Path, extra: Sequence[str]) -> int:
-    """Start a node that logs to `log`, and return its process id. extra: further `--set` options of `ottla server`."""
+    """Start a node that logs to `log`, and return its process id.
+
+    Args:
+        extra: Further `--set` options of `ottla server`.
+    """
     from ottla.cluster.node.process import load_modules
 
     load_modules(to_fork=True)

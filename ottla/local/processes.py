@@ -31,9 +31,12 @@ class ProcessState(Enum):
 
 
 def start(node: LocalNode, settings: Sequence[str] = ()) -> int:
-    """Start a node, and return its process id. settings: KEY=VALUE, which override its file.
+    """Start a node, and return its process id.
 
     Raises LocalClusterError if it is already running.
+
+    Args:
+        settings: KEY=VALUE, which override its file.
     """
     if state(node) is not ProcessState.STOPPED:
         raise LocalClusterError(f"node {node.node_id} is already running (process {pid(node)})")

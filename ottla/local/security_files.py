@@ -29,8 +29,10 @@ class SecurityFiles:
         self.admin_file = self.clients / f"{ADMIN}.toml"
 
     def create_secrets(self, node_ids: Iterable[int], hosts: Sequence[str] = ()) -> None:
-        """Create the certificates and the password that do not exist yet. hosts: the names of a node besides loopback,
-        with {node} for its id. Raises CertificateError, OSError.
+        """Create the certificates and the password that do not exist yet. Raises CertificateError, OSError.
+
+        Args:
+            hosts: The names of a node besides loopback, with {node} for its id.
         """
         # A cluster without security does not load the cryptography library.
         from ottla.certificates.certificate_folder import CertificateFolder
@@ -44,7 +46,11 @@ class SecurityFiles:
             write_private(self.password_file, random_password().reveal())
 
     def node_settings(self, node_id: int, listeners: Iterable[str]) -> dict[str, str]:
-        """Return the security settings of a node. listeners: the names of all its listeners."""
+        """Return the security settings of a node.
+
+        Args:
+            listeners: The names of all its listeners.
+        """
         from ottla.certificates.certificate_folder import CertificateFolder
 
         protocols = (f"{name}:{'SSL' if name == 'PEER' else 'SASL_SSL'}" for name in listeners)
@@ -67,7 +73,11 @@ def random_password() -> Secret:
 
 
 def connection_hints(clients: Path, kafka: str) -> list[str]:
-    """Return the commands that connect as the admin. clients: the folder with the admin's files."""
+    """Return the commands that connect as the admin.
+
+    Args:
+        clients: The folder with the admin's files.
+    """
     toml, java, librdkafka = (
         shlex.quote(str(clients / f"{ADMIN}.{ending}")) for ending in ("toml", "properties", "librdkafka.conf")
     )

@@ -159,6 +159,6 @@ def test_the_sdk_does_not_send_delayed_records_in_doubt_under_another_request_id
         await cluster.stop()
         return [error if isinstance(error, BaseException) else None for error in errors]
 
-    monkeypatch.setattr(GrpcPublish, "one", publish)
+    monkeypatch.setattr(GrpcPublish, "publish", publish)
     assert [type(error) for error in simulate(run())] == [UnknownOutcomeError] * 2
     assert len(set(request_ids)) == 1

@@ -241,9 +241,12 @@ class FailoverAssembler:
 
 
 def _when_all_leaders(times: Iterable[tuple[int, int | None]]) -> int | None:
-    """Return when the last leader has done a step for its first partition. times: a leader and a time per partition.
+    """Return when the last leader has done a step for its first partition.
 
     The leader's other partitions may wait for their producers' next records, which is not part of the failover.
+
+    Args:
+        times: A leader and a time per partition.
     """
     first: dict[int, int] = {}
     for leader, time_ms in times:

@@ -52,7 +52,11 @@ class QuorumView(Struct, frozen=True):
 
 
 def describe_quorum(node_id: int, states: Mapping[int, QuorumState], roles: Sequence[ClusterEvent]) -> QuorumView:
-    """Return the view of the node `node_id`. roles: the events of the kind `quorum_role`, oldest first."""
+    """Return the view of the node `node_id`.
+
+    Args:
+        roles: The events of the kind `quorum_role`, oldest first.
+    """
     term = max(state.status.term for state in states.values())
     leader = next(
         (state for state in states.values() if state.status.role is Role.LEADER and state.status.term == term), None

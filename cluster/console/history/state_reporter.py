@@ -48,7 +48,11 @@ class StateReporter:
         self._dead_letters: dict[tuple[Partition, int], DeadLetterCount] = {}
 
     async def report_state(self, before_s: int) -> NodeState:
-        """Return the state. before_s: the time that trends compare with."""
+        """Return the state.
+
+        Args:
+            before_s: The time that trends compare with.
+        """
         # A topic without a replica on this node may still have traffic here, from Consume and Pull.
         by_topic: dict[str, list[Partition]] = {topic: [] for topic in self._node.counters.traffic.topics}
         lost_logs = 0

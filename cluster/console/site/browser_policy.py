@@ -11,7 +11,11 @@ DATA_HEADERS = (("Content-Security-Policy", _DENY_ALL), _OWN_ORIGIN)
 
 
 def page_headers(node_urls: Iterable[str]) -> list[tuple[str, str]]:
-    """Return the headers of a page. node_urls: the origins that it may probe when its node has failed."""
+    """Return the headers of a page.
+
+    Args:
+        node_urls: The origins that it may probe when its node has failed.
+    """
     # A policy cannot name an IPv6 address.
     connect = " ".join(["'self'", *(url for url in node_urls if "[" not in url)])
     policy = f"{_DENY_ALL}; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src {connect}"

@@ -28,7 +28,8 @@ class AnonymousAccess:
     def admit_anonymous(self, caller: Caller, local_address: str) -> None:
         """Raise ConsoleDeniedError unless the caller can reach a listener without logins.
 
-        local_address: the address of this machine to which the caller has connected.
+        Args:
+            local_address: The address of this machine to which the caller has connected.
         """
         reached = {*_ALL_ADDRESSES, self._bound[caller.listener].host, local_address, f"[{local_address}]"}
         if self._open_hosts & reached or (self._open_hosts and is_loopback(caller.host)):

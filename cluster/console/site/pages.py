@@ -23,7 +23,11 @@ class ConsolePages:
         self._files = StaticFiles()
 
     async def answer_page(self, request: HttpRequest, node_urls: Iterable[str] | None) -> HttpResponse:
-        """Return a page or a file. node_urls: None while the node starts."""
+        """Return a page or a file.
+
+        Args:
+            node_urls: None while the node starts.
+        """
         if request.path.startswith(API) and request.path != OPENAPI:
             return refusal(503, STARTING)
         if request.method not in ("GET", "HEAD"):

@@ -91,7 +91,11 @@ class SessionTable:
         return self._sessions.get(session_id)
 
     def merge_session(self, session: ConsoleSession, compared_s: float | None = None) -> None:
-        """Add a session, or what another node knows of it. compared_s: None leaves that time as it is."""
+        """Add a session, or what another node knows of it.
+
+        Args:
+            compared_s: None leaves that time as it is.
+        """
         known = self._remove(session.session_id) or KnownSession(session, float("-inf"))
         compared_s = known.compared_s if compared_s is None else compared_s
         self._sessions[session.session_id] = KnownSession(known.session.merged_with(session), compared_s)

@@ -42,7 +42,11 @@ class StaticFiles:
         """By lower-case name: some file systems ignore the case, so that one file has many names."""
 
     async def file_response(self, name: str, headers: Mapping[str, str]) -> HttpResponse:
-        """Return a file, 304 if the client has it, or 404. headers: those of the request."""
+        """Return a file, 304 if the client has it, or 404.
+
+        Args:
+            headers: Those of the request.
+        """
         content_type = CONTENT_TYPES.get(Path(name).suffix)
         file = await run_in_cpu_thread(self._load, name) if content_type and _NAME.fullmatch(name) else None
         if content_type is None or file is None:
@@ -55,7 +59,11 @@ class StaticFiles:
         return HttpResponse(200, content_type, [file.plain], caching)
 
     async def page_response(self, root: str) -> HttpResponse:
-        """Return `index.html`. root: the URL of the console's first page, relative to the requested one."""
+        """Return `index.html`.
+
+        Args:
+            root: The URL of the console's first page, relative to the requested one.
+        """
         page = await run_in_cpu_thread(self._load, "index.html")
         assert page is not None, "index.html is part of the package"
         body = page.plain.replace(b'"/static/', f'"{root}static/'.encode())

@@ -71,7 +71,11 @@ def group_summary(
     dead_letters: int | None,
     uncommitted: Mapping[str, int],
 ) -> GroupSummary:
-    """Return the figures of a group in some of its partitions. uncommitted: as in `GroupLagDetail`."""
+    """Return the figures of a group in some of its partitions.
+
+    Args:
+        uncommitted: As in `GroupLagDetail`.
+    """
     coordinator, group = state.groups[name]
     lags = [position.lag for position in positions]
     unknown = sum(partition.lag is None for partition in lags) + sum(uncommitted.values())

@@ -79,7 +79,11 @@ def replaceable_nodes(nodes: Collection[int], fenced: Collection[int], hosts: Ho
 
 
 def health_of(nodes: int, problems: Sequence[Problem]) -> ClusterHealth:
-    """Return the health of a cluster, which names at most two problems. problems: the most serious first."""
+    """Return the health of a cluster, which names at most two problems.
+
+    Args:
+        problems: The most serious first.
+    """
     serious = [problem for problem in problems if problem.level != "notice"]
     if not serious:
         serving = "The node serves" if nodes == 1 else f"All {nodes} nodes serve"

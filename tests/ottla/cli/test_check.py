@@ -76,5 +76,5 @@ def test_the_cause_is_reported_although_the_last_check_was_cut_short(monkeypatch
         await asyncio.sleep(3)
         return Finding(["node 3 does not serve"])
 
-    monkeypatch.setattr("ottla.client.cluster_check._Look.run_check", slow_check)
+    monkeypatch.setattr("ottla.client.cluster_check._CheckAttempt.run_check", slow_check)
     assert simulate(cluster_check.check_cluster("node1:9090", wait_s=5)).problems == ["node 3 does not serve"]
