@@ -324,12 +324,12 @@ def readers_pass_the_last_stable_offset(patch: pytest.MonkeyPatch) -> None:
 
 @found_by(TRANSACTIONS, "G1a", "invariant")
 def a_log_forgets_its_aborted_transactions(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(PartitionLog, "aborted_transactions", lambda *_: [])
+    patch.setattr(PartitionLog, "aborted_transactions", lambda *_, **__: [])
 
 
 @found_by(TRANSACTIONS, "torn-transaction")
 def compaction_lets_aborted_records_replace_committed_ones(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(compactor, "aborted_transactions", lambda *_: [])
+    patch.setattr(compactor, "aborted_transactions", lambda *_, **__: [])
 
 
 @found_by(TRANSACTIONS, "processed-twice")
