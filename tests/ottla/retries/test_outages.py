@@ -46,6 +46,16 @@ def test_attempts_in_an_outage_do_not_count_when_it_returns() -> None:
     assert (len(process.done), process.dead_letters) == (1, [])
 
 
+def test_attempts_in_a_short_outage_do_not_count() -> None:
+    """Each record fails six times, and only its first failure may precede the detection of the outage."""
+    process = Process(Retry(attempts=10), [keys(20)], lambda key, _: None if key == b"good" else Failure())
+    process.run(MINUTE_MS)
+    assert set(process.tries.values()) == {6}
+    process.arrive(0, b"good")
+    process.run(HOUR_MS)
+    assert {process.tries[key] for key in process.dead_letters} == {15, 16}
+
+
 def test_a_paused_handler_tries_one_record_at_a_time() -> None:
     process = Process(Retry(), [keys(20)], lambda *_: Failure())
     process.run(1)
