@@ -173,7 +173,9 @@ def test_pages_and_commands_continue_without_a_node(console: SecureConsole, tab:
     console.cluster.kill(1)
     expect(health).to_contain_text("Node 1 does not serve.")
     expect(health).to_contain_text("3 partitions of orders lack a replica.")
-    expect(health).to_contain_text("ottla topics reassign --move-off 1")
+    expect(health).to_contain_text("If it is lost, start it with an empty data directory")
+    # The other two nodes have a replica of each partition already.
+    expect(health).not_to_contain_text("--move-off")
     tab.check_page()
     health.get_by_role("link", name="Nodes").click()
     expect(tab.page.get_by_role("table", name="Nodes")).to_contain_text("unreachable")
