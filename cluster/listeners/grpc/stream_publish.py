@@ -67,8 +67,8 @@ class _PublishStream:
         self._caller = caller
         self._context = context
         self._orders = defaultdict[tuple[str, int, bool], PublishOrder](PublishOrder)
-        # None marks the end of the stream. `memory` limits the length.
-        self._waiting: asyncio.Queue[_PendingPublish | None] = asyncio.Queue()
+        # None marks the end of the stream. `memory` admits at most MAX_IN_FLIGHT requests before it.
+        self._waiting: asyncio.Queue[_PendingPublish | None] = asyncio.Queue(MAX_IN_FLIGHT + 1)
         self._in_flight = memory
         self._lingering: list[_PendingPublish] = []
         self._linger_timer: asyncio.TimerHandle | None = None
