@@ -96,6 +96,13 @@ class TransactionCounters:
         """The requests for which a coordinator had no room."""
 
 
+class ShareCounters:
+    """Counts the records that share groups have given up in the partitions that this node leads."""
+
+    def __init__(self) -> None:
+        self.over_delivery_limit = 0
+
+
 class RequestDurations:
     """Records how long client requests took, by API name of the Kafka protocol."""
 
@@ -137,6 +144,7 @@ class NodeCounters:
         self.traffic = TrafficCounters()
         self.isr_changes = IsrChanges()
         self.consumers = ConsumerCounters()
+        self.shares = ShareCounters()
         self.tls: dict[str, TlsCounters] = {}
         """The counters of each listener with TLS, by its name."""
         self.audit: AuditCounters | None = None

@@ -204,8 +204,8 @@ def _broker_rows() -> Iterator[Sequence[str]]:
 
 def _group_rows() -> Iterator[Sequence[str]]:
     for key, each in sorted(GROUP_KEYS.items()):
-        limits = ", ".join(map(_code, GROUP_LIMITS[key]))
-        yield _code(key), _default(each), limits, each.allowed, each.documentation
+        limits = ", ".join(map(_code, GROUP_LIMITS.get(key, ())))
+        yield _code(key), _default(each), limits, _allowed(each.allowed), each.documentation
 
 
 def _default(each: Definition) -> str:

@@ -17,6 +17,7 @@ from ottla.cluster.groups.offset_loader import OffsetLoader, is_offset_key
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition, tombstone
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue, decode_record
 from ottla.cluster.groups.settings import GroupSettings
+from ottla.cluster.groups.share.groups import ShareGroups
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.table import GroupTable
 from ottla.cluster.groups.topics import TopicsSnapshot
@@ -142,6 +143,13 @@ class Coordinator:
         """Return all groups, including those that only have offsets."""
         return list(dict.fromkeys([*self.groups.names(), *self.offsets.groups()]))
 
+    def share_groups(self, group_id: str) -> ShareGroups:
+        """Return the share groups, unless another kind of group has this id. Raises GroupIdNotFoundError."""
+        is_taken = self.exists(group_id) or self.offsets.has_pending_commits(group_id)
+        if is_taken and group_id not in self.groups.share.groups:
+            raise GroupIdNotFoundError(f"Group {group_id} is not a share group.")
+        return self.groups.share
+
     def check_commit(self, request: OffsetCommitRequest, now: Timestamps) -> None:
         """Check that the client may commit these offsets."""
         has_offsets = bool(self.offsets.of(request.group_id))
@@ -156,7 +164,7 @@ class Coordinator:
         producer: ProducerIdAndEpoch | None = None,
     ) -> GroupStep:
         """Store offsets. They can be read once they are committed, and so is the transaction of `producer`, if any."""
-        if producer is None:
+        if producer is None or group_id in self.groups.share.groups:
             self.check_commit(request, now)
         # A producer from before KIP-447 names no member, and is fenced by its transactional id alone.
         elif request.generation_id_or_member_epoch >= 0 or request.member_id or request.group_instance_id:

@@ -11,6 +11,7 @@ from ottla.wire.messages.offset_commit import OffsetCommitRequest
 
 CLASSIC = "classic"
 CONSUMER = "consumer"
+SHARE = "share"
 
 
 class MemberView(NamedTuple):

@@ -8,6 +8,8 @@ from uuid import UUID
 
 import msgspec
 
+from ottla.kraft.metadata.share_config import ShareSettings
+
 MEMBER_ID_PREFIX_MAX = 1000
 """The maximum length of the client or instance id in generated member ids."""
 
@@ -57,6 +59,14 @@ class GroupSettings(msgspec.Struct, frozen=True):
     consumer_migration_policy: MigrationPolicy = MigrationPolicy.BIDIRECTIONAL
     own_times: Mapping[str, ConsumerTimes] = msgspec.field(default_factory=dict)
     """The timeouts of groups with their own settings, by group id."""
+    share_max_size: int = 200
+    share_max_sessions: int = 2_000
+    share_defaults: ShareSettings = ShareSettings()
+    own_share_settings: Mapping[str, ShareSettings] = msgspec.field(default_factory=dict)
+
+    def share_settings(self, group_id: str) -> ShareSettings:
+        """Return the settings of a share group."""
+        return self.own_share_settings.get(group_id, self.share_defaults)
 
     def consumer_times(self, group_id: str) -> ConsumerTimes:
         """Return the timeouts of a KIP-848 group."""

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from ottla.cluster.groups.settings import ConsumerTimes, GroupSettings, MigrationPolicy
 from ottla.kraft.metadata.effective_config import broker_config, config_layers
-from ottla.kraft.metadata.group_config import HEARTBEAT, SESSION, group_value
+from ottla.kraft.metadata.group_config import HEARTBEAT, SESSION, SHARE_GROUP_KEYS, group_value, share_settings
 from ottla.kraft.metadata.image import Configs, MetadataImage, changed_configs
 from ottla.kraft.metadata.records import ResourceType
 from ottla.kraft.metadata_cache import Metadata
@@ -38,6 +38,9 @@ class GroupSettingsSource:
     def _read(self, image: MetadataImage) -> GroupSettings:
         layers = config_layers(image, static=self._static)
         config = broker_config(layers)
+        groups = {
+            resource.name: values for resource, values in image.configs.items() if resource.type == ResourceType.GROUP
+        }
         return GroupSettings(
             min_session_timeout_ms=config.group_min_session_timeout_ms,
             max_session_timeout_ms=config.group_max_session_timeout_ms,
@@ -58,11 +61,16 @@ class GroupSettingsSource:
             consumer_max_size=config.group_consumer_max_size,
             consumer_assignors=tuple(config.group_consumer_assignors.split(",")),
             own_times={
-                resource.name: ConsumerTimes(
-                    group_value(values, layers, SESSION), group_value(values, layers, HEARTBEAT)
-                )
-                for resource, values in image.configs.items()
-                if resource.type == ResourceType.GROUP
+                group_id: ConsumerTimes(group_value(values, layers, SESSION), group_value(values, layers, HEARTBEAT))
+                for group_id, values in groups.items()
+            },
+            share_max_size=config.group_share_max_size,
+            share_max_sessions=config.group_share_max_share_sessions,
+            share_defaults=share_settings({}, layers),
+            own_share_settings={
+                group_id: share_settings(values, layers)
+                for group_id, values in groups.items()
+                if not values.keys().isdisjoint(SHARE_GROUP_KEYS)
             },
             consumer_migration_policy=MigrationPolicy(config.group_consumer_migration_policy),
         )

@@ -10,6 +10,7 @@ from ottla.cluster.groups.kind import GroupKind
 from ottla.cluster.groups.mixed.migration import Downgrades
 from ottla.cluster.groups.mixed.router import ProtocolRouter
 from ottla.cluster.groups.records.group_record import GroupRecord
+from ottla.cluster.groups.share.groups import ShareGroups
 
 
 class GroupTable:
@@ -18,7 +19,8 @@ class GroupTable:
     def __init__(self, context: CoordinatorContext, rng: random.Random) -> None:
         self.classic = ClassicGroups(context, rng)
         self.consumer = ConsumerGroups(context, Downgrades(context, self.classic), rng)
-        self.kinds: list[GroupKind] = [self.classic, self.consumer]
+        self.share = ShareGroups(context)
+        self.kinds: list[GroupKind] = [self.classic, self.consumer, self.share]
         self.router = ProtocolRouter(context, self.classic, self.consumer, self.kind_of, rng)
         """Takes the requests of classic and KIP-848 members."""
 

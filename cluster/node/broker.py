@@ -50,6 +50,8 @@ from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.node.environment import BrokerEnvironment
+from ottla.cluster.node.opened_storage import open_storage
+from ottla.cluster.node.share_services import ShareServices
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.peers.address_book import AddressBook
@@ -85,7 +87,6 @@ from ottla.cluster.settings.endpoints import PEER, Endpoint, parse_voters
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
 from ottla.common.node_log import get_logger
-from ottla.kraft import recovery
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.health_watch import HealthWatch
 from ottla.kraft.metadata.controller import Controller
@@ -96,12 +97,8 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.store import RaftStore
-from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory
 
-log = get_logger("broker")
-
-FOLDER_ID_BYTES = 16
 MAX_DELAYED_ELECTION_MS = 1500
 """The longest time, including jitter, that a voter waits for a leader whose heartbeats are late."""
 
@@ -136,6 +133,7 @@ class Broker:
         self._make_groups()
         self._make_services()
         self._make_transactions()
+        self.shares = ShareServices(self)
         self._make_object_storage()
         self._make_publishing()
         self._make_deliveries()
@@ -144,6 +142,7 @@ class Broker:
             self.coordinators,
             self.delays,
             self.transaction_coordinators,
+            self.shares,
         ]
         self._connect()
 
@@ -152,26 +151,7 @@ class Broker:
         cls, config: NodeConfig, environment: BrokerEnvironment, advertised: dict[str, Endpoint]
     ) -> "Broker":
         """Lock and load the data directory. Raises DataDirectoryError and the storage's errors for unreadable files."""
-        disk = environment.disk
-        directory = await LogDirectory.open(
-            disk, node_id=config.node_id, cluster_id=config.cluster_id or None, is_translated=bool(config.translation)
-        )
-        data_directory_id = await directory_id.read_or_create_id(disk, environment.rng)
-        identity = directory_id.DirectoryIdentity(data_directory_id, await directory_id.count_start(disk))
-        wall_ms = environment.wall_clock.shown_ms()
-        await directory.load(lambda _: LogConfig(), now_ms=wall_ms)
-        for folder, error in directory.failed.items():
-            log.error("log cannot be opened", folder=folder, error=str(error))
-        for opened in directory.logs.values():
-            if opened.notes and (opened.is_damaged or opened.lost_end):
-                log.error("log is damaged", folder=opened.folder, error=opened.notes[0])
-        if await recovery.set_aside_if_left_behind(disk):
-            log.warning(
-                "joining again: the cluster was recovered without this node's metadata log", kept=recovery.KEPT_FOLDER
-            )
-        store = await RaftStore.open(disk, wall_ms=wall_ms, new_id=environment.rng.randbytes(FOLDER_ID_BYTES))
-        store.require_hard_state()
-        return cls(config, environment, advertised, directory, identity, store)
+        return cls(config, environment, advertised, *await open_storage(config, environment))
 
     @property
     def image(self) -> MetadataImage:

@@ -417,6 +417,8 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: di
         users=broker.users,
         transactions=broker.transactions,
         markers=broker.markers,
+        share_groups=broker.shares.groups,
+        share_fetch=broker.shares.fetch,
     )
 
 

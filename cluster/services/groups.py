@@ -23,7 +23,7 @@ from ottla.cluster.groups.errors import (
     OffsetMetadataTooLargeError,
     UnstableOffsetCommitError,
 )
-from ottla.cluster.groups.kind import CONSUMER, GroupView
+from ottla.cluster.groups.kind import CLASSIC, GroupView
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.requests import (
@@ -126,6 +126,8 @@ class GroupService:
         self._authorizer = authorizer
         self._lease = lease
         self.audit = GroupAudit(clock)
+        self.delete_share_states: Callable[[str], Awaitable[None]]
+        """Deletes the states of a share group. The services of share groups set it."""
 
     async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
         """Add a member. This waits until the group has its next generation."""
@@ -335,7 +337,7 @@ class GroupService:
         if not coordinator.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
         view = described(coordinator, group_id)
-        if view.group_type == CONSUMER:
+        if view.group_type != CLASSIC:
             raise GroupIdNotFoundError(f"Group {group_id} is not a classic group.")
         return view
 
@@ -370,6 +372,8 @@ class GroupService:
         self._authorize(caller, "DeleteGroups", group_id)
         shard = self._coordinators.shard(group_id)
         with self.audit.changing(AuditKind.GROUP_DELETED, caller, group_id):
+            if group_id in shard.require_loaded().groups.share.groups:
+                await self.delete_share_states(group_id)
             await shard.call(Delete(group_id))
 
     async def delete_offsets(

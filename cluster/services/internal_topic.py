@@ -10,16 +10,17 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 
 log = get_logger("topics")
 
 CREATE_S = 5.0
+_SETTING_PREFIXES = {TRANSACTIONS_TOPIC: "transaction.state.log", SHARE_STATE_TOPIC: "share.coordinator.state.topic"}
 NO_CONFIGS: Mapping[str, str] = MappingProxyType({})
 
 
 class InternalTopic:
-    """Creates one compacted topic with the settings of `__consumer_offsets`; `__transaction_state` has its own.
+    """Creates one compacted topic with the settings of `__consumer_offsets`, unless it has its own.
 
     partitions: None for the same number as that topic.
     """
@@ -51,12 +52,13 @@ class InternalTopic:
 
     async def _create(self) -> None:
         layers = self._admin.own_settings_layers()
-        prefix, configs = "offsets.topic", dict(self._configs)
-        if self.name == TRANSACTIONS_TOPIC:
-            prefix = "transaction.state.log"
+        prefix, configs = _SETTING_PREFIXES.get(self.name, "offsets.topic"), dict(self._configs)
+        if self.name in _SETTING_PREFIXES:
             configs["min.insync.replicas"] = str(broker_value(layers, f"{prefix}.min.isr"))
-            # Whatever the defaults for topics are: a lost decision could commit one part of a transaction only.
+            # Whatever the defaults for topics are: a lost record could commit one part of a transaction only, or
+            # deliver an accepted record again.
             configs |= {"unclean.leader.election.enable": "false", "flush.policy": "sync"}
+        if self.name == TRANSACTIONS_TOPIC:
             # Each atomic publish leaves a tombstone, which every new coordinator reads.
             configs["delete.retention.ms"] = "600000"
         factor = broker_value(layers, f"{prefix}.replication.factor")

@@ -13,6 +13,7 @@ from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, INT64_MIN, 
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, RemoteTopicConfig
 from ottla.kraft.metadata.scrub_config import ScrubConfig
+from ottla.kraft.metadata.share_config import SHARE_KEYS
 from ottla.kraft.metadata.transaction_config import TRANSACTION_KEYS
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
@@ -464,6 +465,7 @@ CLUSTER_ONLY_KEYS = frozenset(
         "num.partitions",
         "slow.broker.detection.enable",
         *TRANSACTION_KEYS,
+        *SHARE_KEYS,
         *BACKUP_KEYS,
     ]
 )

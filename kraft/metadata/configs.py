@@ -10,10 +10,17 @@ from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import check, check_together
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
-from ottla.kraft.metadata.group_config import GROUP_KEYS, check_group
+from ottla.kraft.metadata.group_config import GROUP_KEYS, SHARE_GROUP_KEYS, check_group
 from ottla.kraft.metadata.kafka_settings import is_ignored
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
-from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, Config, ConfigResource, ResourceType
+from ottla.kraft.metadata.records import (
+    CLUSTER,
+    OBJECT_STORAGE_LEVEL,
+    SHARE_GROUPS_LEVEL,
+    Config,
+    ConfigResource,
+    ResourceType,
+)
 from ottla.kraft.metadata.remote_changes import check_store_is_unused
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, URL_KEY
 from ottla.kraft.metadata.replies import AlteredConfig, ConfigsAltered, Reply, TopicsCreated
@@ -67,6 +74,8 @@ def _alter(draft: Draft, change: ConfigChange) -> None:
         )
     if not BACKUP_KEYS.isdisjoint(change.set):
         draft.require_level(OBJECT_STORAGE_LEVEL, "backups")
+    if resource.type == ResourceType.GROUP and not change.set.keys().isdisjoint(SHARE_GROUP_KEYS):
+        draft.require_level(SHARE_GROUPS_LEVEL, "share groups")
     both = sorted(change.set.keys() & set(change.unset))
     if both:
         raise InvalidConfigError(f"{', '.join(both)} cannot be set and unset in one change")

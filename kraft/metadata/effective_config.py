@@ -27,7 +27,13 @@ from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, refusal_reason
 from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, ConfigResource, ResourceType
 from ottla.kraft.metadata.remote_config import TIERED_KEY, URL_KEY
 from ottla.kraft.metadata.remote_log import stays_local
-from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import (
+    AUDIT_TOPIC,
+    DELAYS_TOPIC,
+    OFFSETS_TOPIC,
+    SHARE_STATE_TOPIC,
+    TRANSACTIONS_TOPIC,
+)
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 NOTHING: Mapping[str, str] = {}
@@ -42,6 +48,7 @@ _UNCHANGED_BATCHES = {
 REQUIRED_SETTINGS: Mapping[str, Mapping[str, str]] = {
     OFFSETS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: _DEFAULT_SIZE},
     TRANSACTIONS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: _DEFAULT_SIZE},
+    SHARE_STATE_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: _DEFAULT_SIZE},
     DELAYS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: str(MAX_MESSAGE_BYTES)},
     AUDIT_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "delete", SIZE_KEY: _DEFAULT_SIZE},
 }

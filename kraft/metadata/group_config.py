@@ -1,20 +1,20 @@
-"""Settings of a single consumer group (KIP-848): its session timeout and heartbeat interval, within the
-brokers' limits.
-"""
+"""Settings of a single KIP-848 group or share group, within the brokers' limits."""
 
 import types
 from collections.abc import Mapping
-from typing import Annotated, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 
-from ottla.kraft.metadata.config_engine import INT32_MAX, definitions, dotted, lookup
+from ottla.kraft.metadata.config_engine import INT32_MAX, KEY_LENGTH_MAX, definitions, dotted, lookup
 from ottla.kraft.metadata.effective_config import ConfigLayers, ConfigSource, EffectiveValue, Synonym, broker_value
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError
+from ottla.kraft.metadata.kafka_settings import NO_DEAD_LETTERS
 from ottla.kraft.metadata.records import ConfigResource
+from ottla.kraft.metadata.share_config import ShareGroupConfig, ShareSettings
 
 
-class GroupConfig(Struct, frozen=True, kw_only=True, rename=dotted):
+class GroupConfig(ShareGroupConfig, frozen=True, kw_only=True, rename=dotted):
     """The settings of a group. Keys that it does not set come from the brokers (GROUP_LIMITS). Durations are in
     milliseconds.
     """
@@ -38,37 +38,44 @@ class GroupSettingLimits(NamedTuple):
 
 GROUP_KEYS = types.MappingProxyType(definitions(GroupConfig))
 HEARTBEAT, SESSION = "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"
+SHARE_GROUP_KEYS = tuple(definitions(ShareGroupConfig))
+DEAD_LETTER_PREFIX = "errors.deadletterqueue."
+
+
+def _limits(key: str) -> GroupSettingLimits:
+    protocol, _, name = key.partition(".")
+    return GroupSettingLimits(f"group.{key}", f"group.{protocol}.min.{name}", f"group.{protocol}.max.{name}")
+
+
 GROUP_LIMITS = types.MappingProxyType(
-    {
-        HEARTBEAT: GroupSettingLimits(
-            "group.consumer.heartbeat.interval.ms",
-            "group.consumer.min.heartbeat.interval.ms",
-            "group.consumer.max.heartbeat.interval.ms",
-        ),
-        SESSION: GroupSettingLimits(
-            "group.consumer.session.timeout.ms",
-            "group.consumer.min.session.timeout.ms",
-            "group.consumer.max.session.timeout.ms",
-        ),
-    }
+    {key: _limits(key) for key, definition in GROUP_KEYS.items() if definition.maximum is not None}
 )
+"""The broker keys for each number. The other settings have no default on the brokers."""
 
 
 def check_group(resource: ConfigResource, values: Mapping[str, str], layers: ConfigLayers) -> None:
     """Validate all values that are set on a group. Raises InvalidConfigError, InvalidRequestError."""
     if not resource.name:
-        raise InvalidRequestError("there are no settings for all groups here: set group.consumer.* on the brokers")
+        raise InvalidRequestError(
+            "there are no settings for all groups here: set group.consumer.* or group.share.* on the brokers"
+        )
     for key, text in values.items():
+        if key.startswith(DEAD_LETTER_PREFIX):
+            raise InvalidConfigError(f"{key[:KEY_LENGTH_MAX]}: {NO_DEAD_LETTERS}")
         value = lookup(GROUP_KEYS, key, "group").parse(text)
-        limits = GROUP_LIMITS[key]
-        minimum, maximum = broker_value(layers, limits.minimum), broker_value(layers, limits.maximum)
-        if not minimum <= value <= maximum:
+        if (limits := GROUP_LIMITS.get(key)) is not None:
+            minimum, maximum = broker_value(layers, limits.minimum), broker_value(layers, limits.maximum)
+            if not minimum <= value <= maximum:
+                raise InvalidConfigError(
+                    f"{key}={value}: must be between {limits.minimum}={minimum} and {limits.maximum}={maximum}"
+                )
+    for protocol in ("consumer", "share"):
+        heartbeat_key, session_key = f"{protocol}.heartbeat.interval.ms", f"{protocol}.session.timeout.ms"
+        heartbeat, session = group_value(values, layers, heartbeat_key), group_value(values, layers, session_key)
+        if session <= heartbeat:
             raise InvalidConfigError(
-                f"{key}={value}: must be between {limits.minimum}={minimum} and {limits.maximum}={maximum}"
+                f"{session_key} of {session} must be more than {heartbeat_key}, which is {heartbeat}"
             )
-    heartbeat, session = group_value(values, layers, HEARTBEAT), group_value(values, layers, SESSION)
-    if session <= heartbeat:
-        raise InvalidConfigError(f"{SESSION} of {session} must be more than {HEARTBEAT}, which is {heartbeat}")
 
 
 def describe_group(values: Mapping[str, str], layers: ConfigLayers) -> list[EffectiveValue]:
@@ -76,17 +83,23 @@ def describe_group(values: Mapping[str, str], layers: ConfigLayers) -> list[Effe
     described = []
     for key, definition in GROUP_KEYS.items():
         own = (Synonym(key, values[key], ConfigSource.GROUP),) if key in values else ()
-        places = own + layers.broker_synonyms(GROUP_LIMITS[key].default)
+        default = (Synonym(key, definition.default_text, ConfigSource.DEFAULT),)
+        places = own + (layers.broker_synonyms(GROUP_LIMITS[key].default) if key in GROUP_LIMITS else default)
         described.append(
             EffectiveValue(key, places[0].value, places[0].source, definition.documentation, synonyms=places)
         )
     return described
 
 
-def group_value(values: Mapping[str, str], layers: ConfigLayers, key: str) -> int:
+def group_value(values: Mapping[str, str], layers: ConfigLayers, key: str) -> Any:
     """Return a group's effective value, within the present limits."""
-    limits = GROUP_LIMITS[key]
-    text = values.get(key)
-    value: int = broker_value(layers, limits.default) if text is None else GROUP_KEYS[key].parse(text)
-    minimum, maximum = broker_value(layers, limits.minimum), broker_value(layers, limits.maximum)
-    return int(max(minimum, min(value, maximum)))
+    definition, limits, text = GROUP_KEYS[key], GROUP_LIMITS.get(key), values.get(key)
+    if limits is None:
+        return definition.default if text is None else definition.parse(text)
+    value = broker_value(layers, limits.default) if text is None else definition.parse(text)
+    return max(broker_value(layers, limits.minimum), min(value, broker_value(layers, limits.maximum)))
+
+
+def share_settings(values: Mapping[str, str], layers: ConfigLayers) -> ShareSettings:
+    """Return the effective settings of a share group; `values` are its own."""
+    return ShareSettings._make(group_value(values, layers, key) for key in SHARE_GROUP_KEYS)

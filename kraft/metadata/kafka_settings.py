@@ -22,6 +22,10 @@ OTHER_SPELLINGS = MappingProxyType(
 )
 """Kafka's other names for keys of Ottla. As in Kafka, they work only at startup."""
 
+NO_DEAD_LETTERS = (
+    "share groups have no dead-letter queue (KIP-1191): use `Pull` or a handler for that (docs/guides/share-groups.md)"
+)
+
 IGNORED = MappingProxyType(
     {
         "Threads, buffers and caches of Kafka's implementation": """
@@ -58,8 +62,13 @@ IGNORED = MappingProxyType(
         "The plugins and threads of Kafka's tiered storage": """
             remote.fetch.* remote.list.* remote.log.index.* remote.log.manager.* remote.log.metadata.*
             remote.log.reader.* remote.log.storage.manager.* follower.fetch.last.tiered.offset.enable""",
+        "How Kafka's coordinators assign share groups and store their state": """
+            group.share.*assignment.interval.ms group.share.initialize.retry.interval.ms share.coordinator.append.*
+            share.coordinator.cached.* share.coordinator.cold.* share.coordinator.load.* share.coordinator.snapshot.*
+            share.coordinator.state.topic.compression.codec share.coordinator.state.topic.prune.interval.ms
+            share.coordinator.threads share.coordinator.write.timeout.ms""",
         "Details of features that Ottla does not have; clients that use such a feature get an error": """
-            group.share.* share.coordinator.* group.streams.* delegation.token.expiry.* delegation.token.max.lifetime.ms
+            group.streams.* delegation.token.expiry.* delegation.token.max.lifetime.ms
             sasl.kerberos.* unstable.*""",
         "How a Kafka broker logs in to other brokers; Ottla's nodes use certificates": """
             sasl.login.connect.timeout.ms sasl.login.read.timeout.ms sasl.login.refresh.* sasl.login.retry.*
@@ -147,9 +156,17 @@ REFUSED = (
     ),
     RefusedKeys(
         "group.coordinator.rebalance.protocols",
-        "the protocols `classic` and `consumer` are always on",
-        ("classic,consumer", "classic,consumer,streams"),
+        "the protocols `classic`, `consumer` and `share` are always on",
+        ("classic,consumer", "classic,consumer,streams", "classic,consumer,share", "classic,consumer,share,streams"),
     ),
+    RefusedKeys("group.share.enable", "share groups are always on", ("true",)),
+    RefusedKeys("group.share.assignors", "share groups have one assignor", ("simple",)),
+    RefusedKeys(
+        "group.share.persister.class.name",
+        "share groups always store their state in `__share_group_state`",
+        ("org.apache.kafka.server.share.persister.DefaultStatePersister",),
+    ),
+    RefusedKeys("errors.deadletterqueue.*", NO_DEAD_LETTERS, ("false", "dlq.")),
 )
 
 _IGNORED_KEYS = " ".join(IGNORED.values())

@@ -31,7 +31,9 @@ OBJECT_STORAGE_LEVEL = 3
 """The first level with backups and tiered storage."""
 RELAY_LEVEL = 3
 """All brokers can relay requests past a broken link."""
-LATEST_METADATA_LEVEL = 3
+SHARE_GROUPS_LEVEL = 4
+"""The first level with share groups."""
+LATEST_METADATA_LEVEL = 4
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)

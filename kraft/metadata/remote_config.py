@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, dotted
 from ottla.kraft.metadata.kafka_topic_settings import KafkaTopicConfig
-from ottla.kraft.metadata.transaction_config import TransactionConfig
+from ottla.kraft.metadata.share_config import ShareBrokerConfig
 
 URL_KEY = "remote.storage.url"
 TIERED_KEY = "remote.storage.enable"
@@ -35,7 +35,7 @@ class RemoteTopicConfig(KafkaTopicConfig, frozen=True, kw_only=True, rename=dott
     ] = AS_TOTAL
 
 
-class RemoteBrokerConfig(TransactionConfig, frozen=True, kw_only=True, rename=dotted):
+class RemoteBrokerConfig(ShareBrokerConfig, frozen=True, kw_only=True, rename=dotted):
     """The settings of brokers. Kafka does not have them."""
 
     remote_storage_url: Annotated[

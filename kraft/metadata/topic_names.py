@@ -20,7 +20,7 @@ AUDIT_TOPIC = "__audit_log"
 TRANSACTIONS_TOPIC = "__transaction_state"
 """The topic that stores the state of transactional ids."""
 SHARE_STATE_TOPIC = "__share_group_state"
-"""Kafka's name for the topic that stores the state of share groups."""
+"""Stores the start offsets and delivery counts of share groups."""
 RESERVED_TOPICS = frozenset({OFFSETS_TOPIC, DELAYS_TOPIC, AUDIT_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC})
 """The topics that nodes create when they first need them."""
 CHECK_TOPIC = "__ottla_check"

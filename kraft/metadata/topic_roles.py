@@ -70,7 +70,12 @@ RULES: Mapping[TopicRole, TopicRules] = {
         why_not_deletable="stores the audit log and cannot be deleted: shorten its retention",
         stays_local=True,
     ),
-    TopicRole.SHARE_STATE: TopicRules(why_read_only="is reserved for the state of share groups", stays_local=True),
+    TopicRole.SHARE_STATE: TopicRules(
+        why_read_only="holds the state of share groups, which only coordinators write",
+        why_not_deletable="stores the state of all share groups and cannot be deleted: delete groups instead",
+        why_fixed_partitions="no share group would find its state",
+        stays_local=True,
+    ),
     TopicRole.RETRY_LOG: TopicRules(stays_local=True, takes_copies=True),
     TopicRole.DEAD_LETTERS: TopicRules(stays_local=True, takes_copies=True),
 }

@@ -15,9 +15,8 @@ from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import NonEmptyGroupError, UnknownMemberIdError
 from ottla.cluster.groups.kind import CONSUMER, GroupView, OffsetRetention
 from ottla.cluster.groups.member_connections import Disconnection
-from ottla.cluster.groups.records.classic import GroupMetadataValue
-from ottla.cluster.groups.records.consumer import ConsumerKey
-from ottla.cluster.groups.records.group_record import GroupRecord, Key, OffsetCommitValue
+from ottla.cluster.groups.records.consumer import ConsumerKey, ConsumerValue
+from ottla.cluster.groups.records.group_record import GroupRecord, Key
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.errors import ErrorCode
@@ -47,7 +46,7 @@ class ConsumerGroups:
         """Load one record written by an earlier coordinator."""
         key, value = record
         assert isinstance(key, ConsumerKey)
-        assert not isinstance(value, OffsetCommitValue | GroupMetadataValue)
+        assert value is None or isinstance(value, ConsumerValue)
         group = self.groups.get(key.group)
         if group is None:
             if value is None:

@@ -52,7 +52,7 @@ class ProtocolRouter:
         """Check that a member may use or create a group with this id."""
         check_name(group_id)
         if self._kind_of(group_id) not in (self._classic, self._consumer):
-            raise GroupIdNotFoundError(f"group {group_id} is neither a classic nor a consumer group")
+            raise GroupIdNotFoundError(f"group {group_id} is a share group: use another group id for consumers")
 
     def consumer_heartbeat(
         self,

@@ -9,6 +9,7 @@ from typing import ClassVar, NamedTuple, TypeVar
 
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
 from ottla.cluster.groups.records.consumer import CONSUMER_KINDS, ConsumerKey, ConsumerValue
+from ottla.cluster.groups.records.share import SHARE_KINDS, ShareKey, ShareValue
 from ottla.common.formats import unknown_format
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.codec import decode, encode
@@ -56,10 +57,12 @@ class OffsetCommitValue(KafkaMessage):
     )
 
 
-Key = OffsetCommitKey | GroupMetadataKey | ConsumerKey
-Value = OffsetCommitValue | GroupMetadataValue | ConsumerValue
+Key = OffsetCommitKey | GroupMetadataKey | ConsumerKey | ShareKey
+Value = OffsetCommitValue | GroupMetadataValue | ConsumerValue | ShareValue
 ValueT = TypeVar("ValueT", bound=Value)
-_CONSUMER = {key.KIND: (key, value) for key, value in CONSUMER_KINDS}
+_TYPES: dict[int, tuple[type[Key], type[Value]]] = {
+    key.KIND: (key, value) for kinds in (CONSUMER_KINDS, SHARE_KINDS) for key, value in kinds
+}
 
 
 class GroupRecord(NamedTuple):
@@ -115,10 +118,10 @@ def decode_record(key: bytes, value: bytes | None) -> GroupRecord | None:
         if kind == GroupMetadataKey.KIND:
             group = decode(GroupMetadataKey, kind, False, memoryview(key)[_PREFIX.size :])
             return GroupRecord(group, _decode_value(GroupMetadataValue, value))
-        if kind in _CONSUMER:
-            key_type, value_type = _CONSUMER[kind]
-            consumer_key = decode(key_type, kind, False, memoryview(key)[_PREFIX.size :])
-            return GroupRecord(consumer_key, _decode_value(value_type, value))
+        if kind in _TYPES:
+            key_type, value_type = _TYPES[kind]
+            decoded_key = decode(key_type, kind, False, memoryview(key)[_PREFIX.size :])
+            return GroupRecord(decoded_key, _decode_value(value_type, value))
     except (WireError, struct.error) as error:
         raise DamagedGroupRecordError(f"a record of __consumer_offsets cannot be read: {error}") from None
     return None

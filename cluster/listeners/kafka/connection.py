@@ -48,7 +48,8 @@ WRITE_HIGH_WATER = 256 << 10
 REBALANCE_APIS = (ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP)
 METRIC_NAMES = {int(key): key.name.title().replace("_", "") for key in ApiKey} | {int(ApiKey.FETCH): "FetchConsumer"}
 """The names of requests in metrics."""
-LEAVE_GROUP, FETCH = ApiKey.LEAVE_GROUP.to_bytes(2), ApiKey.FETCH.to_bytes(2)
+LEAVE_GROUP = ApiKey.LEAVE_GROUP.to_bytes(2)
+FETCHES = (ApiKey.FETCH.to_bytes(2), ApiKey.SHARE_FETCH.to_bytes(2))
 
 
 class ListenerContext(Protocol):
@@ -350,7 +351,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             and (
                 len(self._slots) >= MAX_IN_FLIGHT
                 # Records that wait behind another response would be outside the listener's budget.
-                or (self._queued and self._queued[0][:2] == FETCH)
+                or (self._queued and self._queued[0][:2] in FETCHES)
                 or (self._is_barrier and self._queued and self._is_barrier(self._queued[0]))
             )
         ):

@@ -3,13 +3,15 @@
 from typing import NamedTuple
 
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, TRANSACTIONS_LEVEL
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL
 from ottla.wire.messages.api_versions import FinalizedFeatureKey, SupportedFeatureKey
 
 GROUP_VERSION = 1
 """The level with KIP-848 groups."""
 TRANSACTION_VERSION = 2
 """The level with KIP-890 transactions."""
+SHARE_VERSION = 1
+"""The level with share groups, but without their dead-letter queues."""
 LEVEL_ZERO_FROM_VERSION = 4
 """Java clients 3.3 to 3.7 reject a response with a supported feature that begins at level 0. Like Kafka, Ottla omits
 such features from the versions of ApiVersions that these clients send (KAFKA-17492)."""
@@ -32,6 +34,7 @@ def features(image: MetadataImage, api_version: int) -> Features:
     supported: tuple[SupportedFeatureKey, ...] = (
         SupportedFeatureKey(name="group.version", max_version=GROUP_VERSION),
         SupportedFeatureKey(name="metadata.version", min_version=1, max_version=LATEST_METADATA_LEVEL),
+        SupportedFeatureKey(name="share.version", max_version=SHARE_VERSION),
         SupportedFeatureKey(name="transaction.version", max_version=TRANSACTION_VERSION),
     )
     if api_version < LEVEL_ZERO_FROM_VERSION:
@@ -42,6 +45,8 @@ def features(image: MetadataImage, api_version: int) -> Features:
     levels = {"group.version": GROUP_VERSION, "metadata.version": level}
     if level >= TRANSACTIONS_LEVEL:
         levels["transaction.version"] = TRANSACTION_VERSION
+    if level >= SHARE_GROUPS_LEVEL:
+        levels["share.version"] = SHARE_VERSION
     finalized = tuple(
         FinalizedFeatureKey(name=name, max_version_level=version, min_version_level=version)
         for name, version in levels.items()

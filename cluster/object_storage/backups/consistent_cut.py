@@ -38,6 +38,7 @@ class Kind(Enum):
 
     TRANSACTIONS = auto()
     OFFSETS = auto()
+    """The committed offsets of consumer groups, and the state of share groups."""
     RETRY_LOGS = auto()
     DELAYS = auto()
     DEAD_LETTERS = auto()
@@ -57,6 +58,7 @@ that is stuck before anything is held."""
 _KINDS = {
     TopicRole.TRANSACTIONS: Kind.TRANSACTIONS,
     TopicRole.OFFSETS: Kind.OFFSETS,
+    TopicRole.SHARE_STATE: Kind.OFFSETS,
     TopicRole.RETRY_LOG: Kind.RETRY_LOGS,
     TopicRole.DELAYS: Kind.DELAYS,
     TopicRole.DEAD_LETTERS: Kind.DEAD_LETTERS,

@@ -3,7 +3,9 @@
 from collections.abc import Iterator
 
 from ottla.cluster.node.broker import Broker
-from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+
+COORDINATOR_TOPICS = (OFFSETS_TOPIC, DELAYS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC)
 
 
 def lease_problems(broker: Broker) -> Iterator[str]:
@@ -17,5 +19,5 @@ def lease_problems(broker: Broker) -> Iterator[str]:
             # The download of a restore waits for its commits, and clients cannot write yet.
             continue
         # A coordinator also writes without a request, for example when a session expires.
-        if partition.has_waiters and partition.topic not in (OFFSETS_TOPIC, DELAYS_TOPIC, TRANSACTIONS_TOPIC):
+        if partition.has_waiters and partition.topic not in COORDINATOR_TOPICS:
             yield f"node {broker.node_id} has no lease, and requests still wait for {partition.name}"

@@ -201,7 +201,12 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
         "group.version": 1,
         "metadata.version": 1,
     }
-    assert {each.name for each in found.supported} == {"group.version", "metadata.version", "transaction.version"}
+    assert {each.name for each in found.supported} == {
+        "group.version",
+        "metadata.version",
+        "share.version",
+        "transaction.version",
+    }
     assert features(EMPTY_IMAGE, 4).finalized == ()
     assert features(EMPTY_IMAGE, 4).epoch == -1
 

@@ -21,7 +21,7 @@ from ottla.cluster.listeners.kafka.request import (
 )
 from ottla.cluster.services.quota_buckets import throttle_ms
 from ottla.errors import ErrorCode
-from ottla.kraft.metadata.client_quotas import CONTROLLER_MUTATION_RATE
+from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
@@ -113,11 +113,13 @@ class ApiDispatcher:
     async def _answer_throttled(
         self, api: KafkaApi, mute: Callable[[float], None], client: Client, request: Request
     ) -> Response:
-        """Return the handler's response, and throttle a client that has used too much time or too many partitions."""
+        """Return the handler's response, and throttle a client that has used too much time, partitions or bytes."""
         response = await api.answer(client, request)
         throttle_s = self._quotas.request_throttle_s(client.caller)
         if request.API_KEY in MUTATIONS:
             throttle_s = max(throttle_s, self._quotas.throttle_s(client.caller, CONTROLLER_MUTATION_RATE))
+        elif request.API_KEY == ApiKey.SHARE_FETCH:
+            throttle_s = max(throttle_s, self._quotas.throttle_s(client.caller, CONSUMER_BYTE_RATE))
         if throttle_s:
             mute(throttle_s)
             if hasattr(response, "throttle_time_ms"):

@@ -6,6 +6,7 @@ from ottla.cluster.groups.member_connections import MemberConnections
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.listeners.kafka.request import Client, Connection
 from ottla.cluster.services.groups import GroupService
+from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
@@ -27,11 +28,13 @@ class KafkaGroups:
         self._groups = groups
         self._now_ms = clock.now_ms
         self._connections = MemberConnections()
+        self.on_connection_lost: Callbacks[Connection] = Callbacks()
 
     def connection_lost(self, connection: Connection) -> None:
         """Report the members of a closed connection as disconnected."""
         for disconnection in self._connections.connection_lost(connection):
             self._groups.absent(disconnection)
+        self.on_connection_lost.run(connection)
 
     def _track_connection(self, client: Client, group_id: str, member_id: str, heartbeat_ms: int | None = None) -> None:
         if client.connection is not None:
@@ -108,9 +111,12 @@ class KafkaGroups:
             response = await self._groups.consumer_heartbeat(client.caller, request, member)
         except OttlaError as error:
             return ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
-        member_id = response.member_id or request.member_id
-        if request.member_epoch < 0:
-            self._connections.left(request.group_id, member_id)
-        else:
-            self._track_connection(client, request.group_id, member_id)
+        self.heartbeat_answered(client, request.group_id, response.member_id or request.member_id, request.member_epoch)
         return response
+
+    def heartbeat_answered(self, client: Client, group_id: str, member_id: str, member_epoch: int) -> None:
+        """Track the connection of a member of a KIP-848 group or a share group, unless it has left."""
+        if member_epoch < 0:
+            self._connections.left(group_id, member_id)
+        else:
+            self._track_connection(client, group_id, member_id)

@@ -24,6 +24,8 @@ from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
 from ottla.cluster.listeners.kafka.apis.producers import KafkaProducers
 from ottla.cluster.listeners.kafka.apis.scram_users import KafkaScramUsers
 from ottla.cluster.listeners.kafka.apis.security import sasl_authenticate, sasl_handshake
+from ottla.cluster.listeners.kafka.apis.share_fetch import KafkaShareFetch
+from ottla.cluster.listeners.kafka.apis.share_groups import KafkaShareGroups
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.cluster.listeners.kafka.apis.transactions import KafkaTransactions
 from ottla.cluster.listeners.kafka.error_counts import counting_errors
@@ -47,6 +49,8 @@ from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cluster.services.shares.fetch import ShareFetchService
+from ottla.cluster.services.shares.groups import ShareGroupService
 from ottla.cluster.services.transactions.markers import MarkerWriter
 from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.settings.endpoints import Endpoint
@@ -58,6 +62,7 @@ from ottla.wire.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
 from ottla.wire.messages.alter_client_quotas import AlterClientQuotasRequest
 from ottla.wire.messages.alter_configs import AlterConfigsRequest
 from ottla.wire.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
+from ottla.wire.messages.alter_share_group_offsets import AlterShareGroupOffsetsRequest
 from ottla.wire.messages.alter_user_scram_credentials import AlterUserScramCredentialsRequest
 from ottla.wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -67,6 +72,7 @@ from ottla.wire.messages.create_topics import CreateTopicsRequest
 from ottla.wire.messages.delete_acls import DeleteAclsRequest
 from ottla.wire.messages.delete_groups import DeleteGroupsRequest
 from ottla.wire.messages.delete_records import DeleteRecordsRequest
+from ottla.wire.messages.delete_share_group_offsets import DeleteShareGroupOffsetsRequest
 from ottla.wire.messages.delete_topics import DeleteTopicsRequest
 from ottla.wire.messages.describe_acls import DescribeAclsRequest
 from ottla.wire.messages.describe_client_quotas import DescribeClientQuotasRequest
@@ -76,6 +82,7 @@ from ottla.wire.messages.describe_groups import DescribeGroupsRequest
 from ottla.wire.messages.describe_log_dirs import DescribeLogDirsRequest
 from ottla.wire.messages.describe_producers import DescribeProducersRequest
 from ottla.wire.messages.describe_quorum import DescribeQuorumRequest
+from ottla.wire.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest
 from ottla.wire.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
 from ottla.wire.messages.describe_transactions import DescribeTransactionsRequest
 from ottla.wire.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
@@ -99,6 +106,10 @@ from ottla.wire.messages.offset_fetch import OffsetFetchRequest
 from ottla.wire.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
 from ottla.wire.messages.sasl_authenticate import SaslAuthenticateRequest
 from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest
+from ottla.wire.messages.share_acknowledge import ShareAcknowledgeRequest
+from ottla.wire.messages.share_fetch import ShareFetchRequest
+from ottla.wire.messages.share_group_describe import ShareGroupDescribeRequest
+from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from ottla.wire.messages.sync_group import SyncGroupRequest
 from ottla.wire.messages.txn_offset_commit import TxnOffsetCommitRequest
 from ottla.wire.messages.unregister_broker import UnregisterBrokerRequest
@@ -133,6 +144,8 @@ class KafkaServices(NamedTuple):
     transactions: TransactionService
     markers: MarkerWriter
     lease: BrokerLease
+    share_groups: ShareGroupService
+    share_fetch: ShareFetchService
 
 
 def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
@@ -148,7 +161,9 @@ def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
         services.fetch, FetchSessions(services.rng, services.clock), services.metadata, racks, services.quotas, unsent
     )
     groups = KafkaGroups(services.groups, services.clock)
-    apis = guarded_apis(_apis(services, groups), services.authorizer, services.metadata)
+    groups.on_connection_lost.add(services.share_fetch.sessions.connection_lost)
+    handlers = {**_apis(services, groups), **dict(_share_apis(services, groups, unsent))}
+    apis = guarded_apis(handlers, services.authorizer, services.metadata)
     counted = {key: counting_errors(handler, services.produce.traffic.errors) for key, handler in apis.items()}
     return ApiDispatcher(produce, fetch, counted, services.metadata, groups, lambda: services.lease.expired_ms / 1000)
 
@@ -228,6 +243,20 @@ def _transaction_apis(services: KafkaServices) -> list[tuple[int, KafkaApi]]:
         api(WriteTxnMarkersRequest, transactions.write_markers),
         api(ListTransactionsRequest, transactions.list_transactions),
         api(DescribeTransactionsRequest, transactions.describe_transactions),
+    ]
+
+
+def _share_apis(services: KafkaServices, members: KafkaGroups, unsent: SendBudget) -> list[tuple[int, KafkaApi]]:
+    groups = KafkaShareGroups(services.share_groups, members, services.metadata)
+    records = KafkaShareFetch(services.share_fetch, services.metadata, services.quotas, unsent)
+    return [
+        api(ShareGroupHeartbeatRequest, groups.heartbeat),
+        api(ShareGroupDescribeRequest, groups.describe),
+        api(ShareFetchRequest, records.fetch),
+        api(ShareAcknowledgeRequest, records.acknowledge),
+        api(DescribeShareGroupOffsetsRequest, groups.describe_offsets),
+        api(AlterShareGroupOffsetsRequest, groups.alter_offsets),
+        api(DeleteShareGroupOffsetsRequest, groups.delete_offsets),
     ]
 
 

@@ -22,6 +22,8 @@ CHECKED_BY_HANDLER = ("Metadata", "DescribeTopicPartitions")
 CHECKED_BY_SERVICE = (
     *("AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"),
     *("WriteTxnMarkers", "DescribeTransactions", "ListTransactions"),
+    *("ShareGroupHeartbeat", "ShareGroupDescribe", "ShareFetch", "ShareAcknowledge"),
+    *("DescribeShareGroupOffsets", "AlterShareGroupOffsets", "DeleteShareGroupOffsets"),
 )
 """The services check these requests, once for all listeners."""
 

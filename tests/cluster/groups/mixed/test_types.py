@@ -235,7 +235,7 @@ def test_a_group_of_another_registered_kind_is_listed_and_keeps_its_id_to_itself
     assert described(harness.coordinator, G) is kind.describe.return_value
     with pytest.raises(GroupIdNotFoundError, match="no offsets"):
         commit(harness)
-    with pytest.raises(GroupIdNotFoundError, match="neither"):
+    with pytest.raises(GroupIdNotFoundError, match="is a share group"):
         classic_join(harness)
-    with pytest.raises(GroupIdNotFoundError, match="neither"):
+    with pytest.raises(GroupIdNotFoundError, match="is a share group"):
         harness.send(first_heartbeat("m1"))

@@ -52,6 +52,9 @@ NOT_IN_REQUEST = {
     "DescribeTransaction": TOPIC,
     "ConsumerGroupDescribe": TOPIC,
     "Acknowledge": TOPIC,
+    "ShareGroupDescribe": TOPIC,
+    "ShareAcknowledge": TOPIC,
+    "DeleteShareGroupOffsets": TOPIC,
 }
 """Rights that the matrix's requests do not need. Those for the topics of a group, and for transactions, have
 tests of their own."""
@@ -75,10 +78,16 @@ def kafka_message(
     values: dict[str, Any] = {}
     for field in fields:
         value: Any = None
-        if field.item is not None and field.array and field.name != "forgotten_topics_data":
+        if (
+            field.item is not None
+            and field.array
+            and field.name not in ("forgotten_topics_data", "acknowledgement_batches")
+        ):
             value = kafka_message(field.item, version, names, kind, topic_id)
         elif field.name.endswith("transactional_id") and field.nullable_since > version:
             value = names[TRANSACTIONAL_ID]
+        elif field.name == "member_id" and message.__name__.startswith("Share"):
+            value = "member"
         elif field.kind == "string":
             value = text_for(field.name, names, kind)
         elif field.name == "topic_id" and not any(each.name in TOPIC_FIELDS for each in fields):

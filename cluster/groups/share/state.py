@@ -1,0 +1,192 @@
+"""The state of a share group as an immutable value, its assignor, and the records that store it."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+from uuid import UUID
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from ottla.cluster.groups.records import share as stored
+from ottla.cluster.groups.records.consumer import TopicPartitions
+from ottla.cluster.groups.records.group_record import GroupRecord
+from ottla.cluster.groups.topics import TopicsSnapshot
+
+ASSIGNOR = "simple"
+SharePartitions = Mapping[UUID, Iterable[int]]
+"""Partition numbers by topic id."""
+
+
+class ShareMember(NamedTuple):
+    """A member, as its two records have it."""
+
+    subscription: stored.ShareGroupMemberMetadataValue
+    assignment: stored.ShareGroupCurrentMemberAssignmentValue
+
+
+NEW_MEMBER = ShareMember(stored.ShareGroupMemberMetadataValue(), stored.ShareGroupCurrentMemberAssignmentValue())
+
+
+class GroupTopic(NamedTuple):
+    """The share-partitions of a group in one topic."""
+
+    name: str
+    initializing: frozenset[int] = frozenset()
+    """These may have a state or not. No member gets them."""
+    initialized: frozenset[int] = frozenset()
+    """These have a start offset: the stored one, or else the start of the log."""
+
+
+class ShareGroupState(Struct, frozen=True):
+    """A share group. Its epoch increases whenever the assignment may change."""
+
+    epoch: int = 0
+    members: Mapping[str, ShareMember] = {}
+    topics: Mapping[UUID, GroupTopic] = {}
+
+    @property
+    def phase(self) -> str:
+        """Kafka's name for the group's state."""
+        return "Stable" if self.members else "Empty"
+
+    def subscribed_topics(self) -> frozenset[str]:
+        """Return the topics to which any member has subscribed."""
+        return frozenset().union(*(member.subscription.subscribed_topic_names for member in self.members.values()))
+
+    def with_member(self, member_id: str, member: ShareMember) -> "ShareGroupState":
+        """Return the state with a new or changed member."""
+        old = self.members.get(member_id)
+        is_same = old and old.subscription.subscribed_topic_names == member.subscription.subscribed_topic_names
+        return ShareGroupState(self.epoch + (not is_same), {**self.members, member_id: member}, self.topics)
+
+    def without_members(self, member_ids: Iterable[str]) -> "ShareGroupState":
+        """Return the state without some members."""
+        members = dict(self.members)
+        for member_id in member_ids:
+            del members[member_id]
+        return ShareGroupState(self.epoch + 1, members, self.topics)
+
+    def with_topics(self, topics: Mapping[UUID, GroupTopic]) -> "ShareGroupState":
+        """Return the state with other share-partitions."""
+        return self if topics == self.topics else ShareGroupState(self.epoch + 1, self.members, topics)
+
+    def following(self, existing: TopicsSnapshot, names: Iterable[str]) -> "ShareGroupState":
+        """Return the state with all partitions of the named topics, and without deleted topics.
+
+        A partition that is added to a topic that the group reads starts at its first record, so none is skipped.
+        """
+        topics = {key: topic for key, topic in self.topics.items() if existing.topic_id(topic.name) == key}
+        for name in sorted(names):
+            if (image := existing.by_name.get(name)) is not None:
+                topic = topics.get(image.topic_id, GroupTopic(name))
+                if len(topic.initializing) + len(topic.initialized) < len(image.partitions):
+                    added = frozenset(image.partitions) - topic.initializing - topic.initialized
+                    topics[image.topic_id] = (
+                        topic._replace(initialized=topic.initialized | added)
+                        if topic.initialized
+                        else topic._replace(initializing=topic.initializing | added)
+                    )
+        return self.with_topics(topics)
+
+    def marked(self, partitions: SharePartitions, *, is_initialized: bool) -> "ShareGroupState":
+        """Return the state in which those of these partitions that the group has are initialized, or initializing."""
+        topics = dict(self.topics)
+        for topic_id, numbers in partitions.items():
+            if (topic := topics.get(topic_id)) is not None:
+                known = topic.initializing | topic.initialized
+                moved = known.intersection(numbers)
+                initialized = topic.initialized | moved if is_initialized else topic.initialized - moved
+                topics[topic_id] = GroupTopic(topic.name, known - initialized, initialized)
+        return self.with_topics(topics)
+
+    def initializing(self, member_id: str) -> dict[UUID, frozenset[int]]:
+        """Return the partitions of a member's topics that cannot be assigned yet."""
+        names = self.members[member_id].subscription.subscribed_topic_names
+        return {
+            topic_id: topic.initializing
+            for topic_id, topic in self.topics.items()
+            if topic.initializing and topic.name in names
+        }
+
+    def target_assignment(self, member_id: str) -> tuple[TopicPartitions, ...]:
+        """Return the partitions that a member should fetch.
+
+        Each subscriber of a topic gets an equal stretch of its partitions, and every partition that this touches. For
+        example, three members get {0}, {0, 1} and {1} of two partitions. So each can do the same amount of work.
+        """
+        subscribers, earlier = Counter[str](), Counter[str]()
+        for other_id, other in self.members.items():
+            subscribers.update(other.subscription.subscribed_topic_names)
+            if other_id < member_id:
+                earlier.update(other.subscription.subscribed_topic_names)
+        names, assignment = frozenset(self.members[member_id].subscription.subscribed_topic_names), []
+        for topic_id, topic in self.topics.items():
+            if topic.initialized and topic.name in names:
+                rank, count, partitions = earlier[topic.name], subscribers[topic.name], sorted(topic.initialized)
+                first, last = rank * len(partitions) // count, ((rank + 1) * len(partitions) - 1) // count
+                assignment.append(TopicPartitions(topic_id=topic_id, partitions=tuple(partitions[first : last + 1])))
+        return tuple(assignment)
+
+    def replayed(self, record: GroupRecord) -> "ShareGroupState":
+        """Return the state after a stored record."""
+        key, value = record
+        if isinstance(key, stored.ShareGroupMetadataKey):
+            return replace(self, epoch=value.epoch if isinstance(value, stored.ShareGroupMetadataValue) else 0)
+        if isinstance(key, stored.ShareGroupStatePartitionMetadataKey):
+            assert value is None or isinstance(value, stored.ShareGroupStatePartitionMetadataValue)
+            return replace(self, topics={} if value is None else _decoded_topics(value))
+        assert isinstance(key, stored.ShareGroupMemberMetadataKey | stored.ShareGroupCurrentMemberAssignmentKey)
+        members = dict(self.members)
+        member = members.pop(key.member_id, NEW_MEMBER)
+        if isinstance(value, stored.ShareGroupMemberMetadataValue):
+            members[key.member_id] = member._replace(subscription=value)
+        elif isinstance(value, stored.ShareGroupCurrentMemberAssignmentValue):
+            members[key.member_id] = member._replace(assignment=value)
+        return replace(self, members=members)
+
+
+NO_GROUP = ShareGroupState()
+"""The state before a group's creation and after its deletion."""
+
+
+def changed_records(group_id: str, old: ShareGroupState, new: ShareGroupState) -> Iterator[GroupRecord]:
+    """Yield the records that turn one state of a group into another."""
+    for member_id in {**old.members, **new.members}:
+        before, after = old.members.get(member_id, (None, None)), new.members.get(member_id, (None, None))
+        if after[0] != before[0]:
+            yield GroupRecord(stored.ShareGroupMemberMetadataKey(group=group_id, member_id=member_id), after[0])
+        if after[1] != before[1]:
+            key = stored.ShareGroupCurrentMemberAssignmentKey(group=group_id, member_id=member_id)
+            yield GroupRecord(key, after[1])
+    if new.topics != old.topics:
+        yield GroupRecord(stored.ShareGroupStatePartitionMetadataKey(group=group_id), _encoded_topics(new.topics))
+    if new.epoch != old.epoch:
+        value = stored.ShareGroupMetadataValue(epoch=new.epoch) if new.epoch else None
+        yield GroupRecord(stored.ShareGroupMetadataKey(group=group_id), value)
+
+
+def _encoded_topics(topics: Mapping[UUID, GroupTopic]) -> stored.ShareGroupStatePartitionMetadataValue | None:
+    def listed(partitions: Mapping[UUID, frozenset[int]]) -> tuple[stored.TopicPartitionsInfo, ...]:
+        return tuple(
+            stored.TopicPartitionsInfo(topic_id=key, topic_name=topics[key].name, partitions=tuple(sorted(numbers)))
+            for key, numbers in partitions.items()
+            if numbers
+        )
+
+    if not topics:
+        return None
+    return stored.ShareGroupStatePartitionMetadataValue(
+        initializing_topics=listed({key: topic.initializing for key, topic in topics.items()}),
+        initialized_topics=listed({key: topic.initialized for key, topic in topics.items()}),
+    )
+
+
+def _decoded_topics(value: stored.ShareGroupStatePartitionMetadataValue) -> dict[UUID, GroupTopic]:
+    topics = {
+        topic.topic_id: GroupTopic(topic.topic_name, frozenset(topic.partitions)) for topic in value.initializing_topics
+    }
+    for topic in value.initialized_topics:
+        known = topics.get(topic.topic_id, GroupTopic(topic.topic_name))
+        topics[topic.topic_id] = known._replace(initialized=frozenset(topic.partitions))
+    return topics

@@ -1,0 +1,40 @@
+"""Opens what a node keeps on its disk, before its parts are created."""
+
+from ottla.cluster.membership import directory_id
+from ottla.cluster.node.environment import BrokerEnvironment
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.common.node_log import get_logger
+from ottla.kraft import recovery
+from ottla.kraft.store import RaftStore
+from ottla.storage.log_config import LogConfig
+from ottla.storage.log_directory import LogDirectory
+
+log = get_logger("broker")
+
+FOLDER_ID_BYTES = 16
+
+
+async def open_storage(
+    config: NodeConfig, environment: BrokerEnvironment
+) -> tuple[LogDirectory, directory_id.DirectoryIdentity, RaftStore]:
+    """Lock and load the data directory. Raises DataDirectoryError and the storage's errors for unreadable files."""
+    disk = environment.disk
+    directory = await LogDirectory.open(
+        disk, node_id=config.node_id, cluster_id=config.cluster_id or None, is_translated=bool(config.translation)
+    )
+    data_directory_id = await directory_id.read_or_create_id(disk, environment.rng)
+    identity = directory_id.DirectoryIdentity(data_directory_id, await directory_id.count_start(disk))
+    wall_ms = environment.wall_clock.shown_ms()
+    await directory.load(lambda _: LogConfig(), now_ms=wall_ms)
+    for folder, error in directory.failed.items():
+        log.error("log cannot be opened", folder=folder, error=str(error))
+    for opened in directory.logs.values():
+        if opened.notes and (opened.is_damaged or opened.lost_end):
+            log.error("log is damaged", folder=opened.folder, error=opened.notes[0])
+    if await recovery.set_aside_if_left_behind(disk):
+        log.warning(
+            "joining again: the cluster was recovered without this node's metadata log", kept=recovery.KEPT_FOLDER
+        )
+    store = await RaftStore.open(disk, wall_ms=wall_ms, new_id=environment.rng.randbytes(FOLDER_ID_BYTES))
+    store.require_hard_state()
+    return directory, identity, store

@@ -1,0 +1,103 @@
+"""Assembles the parts of a broker that serve share groups."""
+
+import asyncio
+from typing import Protocol
+
+from ottla.cluster.clocks.cluster_clock import ClusterClock
+from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.failover.leader_liveness import LeaderLiveness
+from ottla.cluster.groups.coordinators import Coordinators
+from ottla.cluster.groups.settings_source import GroupSettingsSource
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.node.environment import BrokerEnvironment
+from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator, CoordinatorTopic
+from ottla.cluster.services.fetch import FetchService
+from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.internal_topic import InternalTopic
+from ottla.cluster.services.offsets import OffsetService
+from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cluster.services.shares.access import ShareAccess
+from ottla.cluster.services.shares.coordinators import ShareCoordinators
+from ottla.cluster.services.shares.fetch import ShareFetchService
+from ottla.cluster.services.shares.group_states import GroupStates
+from ottla.cluster.services.shares.groups import ShareGroupService
+from ottla.cluster.services.shares.leader import LeaderDependencies
+from ottla.cluster.services.shares.leaders import SharePartitionLeaders
+from ottla.cluster.services.shares.messages import ASK_SHARE_INTENT
+from ottla.common.node_log import get_logger
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
+from ottla.kraft.metadata_cache import MetadataCache
+
+CONCURRENT_LOADS = 256
+
+
+class BrokerParts(Protocol):
+    """The parts of a broker that share groups use."""
+
+    environment: BrokerEnvironment
+    clock: ClusterClock
+    metadata: MetadataCache
+    authorizer: Authorizer
+    rpc: PeerRpc
+    lease: BrokerLease
+    leader_liveness: LeaderLiveness
+    replicas: ReplicaManager
+    partitions: ServedPartitions
+    group_settings: GroupSettingsSource
+    coordinators: Coordinators
+    fetch: FetchService
+    offsets: OffsetService
+    admin: AdminService
+    groups: GroupService
+    group_location: CoordinatorLocator
+
+
+class ShareServices:
+    """Holds the services of share groups, and runs their coordinators and leaders as one `CoordinatorService`."""
+
+    def __init__(self, broker: BrokerParts) -> None:
+        admin, metadata, rpc, settings = broker.admin, broker.metadata, broker.rpc, broker.group_settings
+        rng, counters = broker.environment.rng, broker.environment.counters
+        lines = RateLimitedLogger(get_logger("shares"), LASTING_S)
+        access = ShareAccess(broker.authorizer, admin, lines)
+        topic = CoordinatorTopic(InternalTopic(admin, SHARE_STATE_TOPIC), metadata, broker.leader_liveness)
+        self.coordinators = ShareCoordinators(broker.replicas, broker.partitions, topic, admin, rpc, broker.clock, rng)
+        states = GroupStates(broker.coordinators, admin, broker.lease, rng)
+        dependencies = LeaderDependencies(
+            states=self.coordinators.states,
+            intents=rpc.register(ASK_SHARE_INTENT, states, broker.group_location),
+            offsets=broker.offsets,
+            metadata_view=admin,
+            settings=settings,
+            clock=broker.clock,
+            counters=counters.shares,
+            lines=lines,
+            loads=asyncio.Semaphore(CONCURRENT_LOADS),
+        )
+        self.leaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
+        states.loads = self.leaders.loads
+        broker.groups.delete_share_states = states.delete_all
+        self.groups = ShareGroupService(broker.coordinators, states, metadata, access, broker.groups.audit)
+        self.fetch = ShareFetchService(
+            self.leaders, broker.fetch, broker.partitions, metadata, access, settings, counters.traffic
+        )
+
+    async def run_coordinators(self) -> None:
+        """Run the share coordinators and the share-partitions until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.coordinators.run_coordinators())
+            tasks.create_task(self.leaders.run_leaders())
+
+    def roles_changed(self, image: MetadataImage) -> None:
+        """Open and close shards, and close the share-partitions that this broker no longer leads."""
+        self.coordinators.runtime.roles_changed(image)
+        self.leaders.roles_changed()
+
+    def lease_ended(self) -> None:
+        """Close all shards. The locks stay, because the next write notices another leader."""
+        self.coordinators.runtime.lease_ended()

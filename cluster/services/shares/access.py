@@ -1,0 +1,49 @@
+"""The checks with which each request for a share group begins."""
+
+import logging
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.groups.share.groups import check_group_id, check_member_ids
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.requirements import GROUP
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.metadata_view import MetadataView
+from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
+from ottla.kraft.metadata.records import SHARE_GROUPS_LEVEL
+
+
+class ShareAccess:
+    """Checks the caller's right for the group, the ids, and the cluster's metadata level.
+
+    Methods raise AuthorizationError, UnsupportedMetadataLevelError and CoordinatorError. `request` names a row in the
+    table of required rights.
+    """
+
+    def __init__(self, authorizer: Authorizer, metadata_view: MetadataView, lines: RateLimitedLogger) -> None:
+        self.authorizer = authorizer
+        self._metadata_view = metadata_view
+        self._lines = lines
+
+    async def check_member(self, caller: Caller, request: str, group_id: str, member_id: str) -> None:
+        """Check the request of a member."""
+        self.authorizer.authorize(caller, request, GROUP, group_id)
+        check_member_ids(group_id, member_id)
+        await self._require_level()
+
+    async def check_administrator(self, caller: Caller, request: str, group_id: str) -> None:
+        """Check a request that describes or changes a group."""
+        self.authorizer.authorize(caller, request, GROUP, group_id)
+        check_group_id(group_id)
+        await self._require_level()
+
+    async def _require_level(self) -> None:
+        view = self._metadata_view
+        # The level may just have been raised.
+        if view.image.metadata_level < SHARE_GROUPS_LEVEL and not await view.catch_up():
+            raise CoordinatorNotAvailableError("this node cannot reach a controller: try again")
+        if (level := view.image.metadata_level) < SHARE_GROUPS_LEVEL:
+            error = UnsupportedMetadataLevelError.of_feature("share groups", SHARE_GROUPS_LEVEL, level)
+            # Some clients show a message of their own instead.
+            self._lines.write(logging.WARNING, "share group refused", reason=str(error))
+            raise error

@@ -1,0 +1,195 @@
+"""Creates, resets and deletes the states of share-partitions for the groups that this broker coordinates.
+
+A group records a partition as initializing before its state is created or changed, and as initialized afterwards. So a
+member only gets a partition whose start offset is stored, and the group knows of every state that it has.
+"""
+
+import asyncio
+import random
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from uuid import UUID
+from weakref import WeakValueDictionary
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.coordination.state_machine import CoordinatorRequest
+from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.groups.coordinator import Coordinator
+from ottla.cluster.groups.coordinators import Coordinators
+from ottla.cluster.groups.share.state import SharePartitions
+from ottla.cluster.groups.share_requests import BeginChange, StatesDeleted, StatesStored
+from ottla.cluster.peers.network import PeerGoneError
+from ottla.cluster.peers.rpc import RpcEndpoint
+from ottla.cluster.services.metadata_view import MetadataView
+from ottla.cluster.services.shares.leader import WRITE_TIMEOUT_S
+from ottla.cluster.services.shares.messages import Action, AskIntent, Intent, LoadSharePartition, SharePartitionOffsets
+from ottla.cluster.shares.records import SharePartitionKey
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import UnknownTopicError
+
+INITIALIZE_S = 1.0
+"""How long a heartbeat waits for the start offsets of new partitions. Later heartbeats bring the others."""
+PARTITIONS_PER_STEP = 200
+"""The number of requests to leaders that are in flight at once."""
+
+GroupShard = CoordinatorShard[Coordinator]
+Results = dict[SharePartitionKey, SharePartitionOffsets | OttlaError]
+
+
+class GroupStates:
+    """Tells the leaders of partitions what their states should be. One change of a group runs at a time."""
+
+    def __init__(
+        self, coordinators: Coordinators, metadata_view: MetadataView, lease: BrokerLease, rng: random.Random
+    ) -> None:
+        self.loads: RpcEndpoint[LoadSharePartition, SharePartitionOffsets]
+        """Reaches the leaders. They call this object in turn, so it is set afterwards."""
+        self._coordinators = coordinators
+        self._metadata_view = metadata_view
+        self._lease = lease
+        self._rng = rng
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        self._changes: dict[SharePartitionKey, tuple[GroupShard, Intent]] = {}
+
+    async def handle_rpc(self, request: AskIntent) -> Intent:
+        """Tell a leader what to do with a state that it has read."""
+        key = request.key
+        # A replaced coordinator could undo what its successor has done.
+        await self._lease.confirm_roles()
+        shard = self._coordinators.shard(key.group_id)
+        group = shard.require_loaded().groups.share.groups.get(key.group_id)
+        if key in self._changes and self._changes[key][0] is shard:
+            return self._changes[key][1]
+        topic = None if group is None else group.committed.topics.get(key.topic_id)
+        if topic is not None and key.partition in topic.initialized:
+            return Intent(Action.RESUME)
+        return Intent(Action.INITIALIZE if topic is not None and key.partition in topic.initializing else Action.REFUSE)
+
+    async def initialize(self, shard: GroupShard, group_id: str, partitions: SharePartitions) -> None:
+        """Store the start offsets of as many of these partitions as is possible in a moment."""
+        results: Results = {}
+        lock = self._locks.setdefault(group_id, asyncio.Lock())
+        try:
+            async with asyncio.timeout(INITIALIZE_S):
+                await lock.acquire()
+        except TimeoutError:
+            return
+        try:
+            topics = shard.require_loaded().groups.share.current(group_id).topics
+            keys = [
+                key
+                for key in keys_of(group_id, partitions)
+                if key.topic_id in topics and key.partition in topics[key.topic_id].initializing
+            ]
+            # A random choice, so that unavailable partitions do not hold up the others forever.
+            keys = self._rng.sample(keys, min(len(keys), PARTITIONS_PER_STEP))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(INITIALIZE_S):
+                    await self._load(keys, results, has_change=False)
+            await _store(shard, StatesStored(group_id, _succeeded(results)))
+        finally:
+            lock.release()
+
+    async def describe(self, keys: Collection[SharePartitionKey]) -> Results:
+        """Return the progress in initialized partitions, as their leaders report it."""
+        results: Results = {}
+        await self._load(keys, results, has_change=False)
+        return results
+
+    async def reset(self, group_id: str, offsets: Mapping[SharePartitionKey, int]) -> Results:
+        """Set start offsets, and forget what was delivered. Raises NonEmptyGroupError, and other CoordinatorErrors."""
+        shard = self._coordinators.shard(group_id)
+        async with self._locks.setdefault(group_id, asyncio.Lock()):
+            await _store(shard, BeginChange(group_id, _by_topic(offsets)))
+            results = await self._change(shard, {key: Intent(Action.RESET, offsets[key]) for key in offsets})
+            if stored := _succeeded(results):
+                await _store(shard, StatesStored(group_id, stored))
+        return results
+
+    async def delete(self, group_id: str, topic_ids: Collection[UUID] | None = None) -> dict[UUID, OttlaError]:
+        """Delete a group's states in some topics or in all, and return why some remain.
+
+        Raises NonEmptyGroupError, GroupIdNotFoundError, and other CoordinatorErrors.
+        """
+        shard = self._coordinators.shard(group_id)
+        async with self._locks.setdefault(group_id, asyncio.Lock()):
+            partitions = {
+                topic_id: topic.initializing | topic.initialized
+                for topic_id, topic in shard.require_loaded().share_groups(group_id).current(group_id).topics.items()
+                if topic_ids is None or topic_id in topic_ids
+            }
+            await _store(shard, BeginChange(group_id, partitions))
+            results = await self._change(shard, dict.fromkeys(keys_of(group_id, partitions), Intent(Action.DELETE)))
+            # The share coordinators delete the states of deleted topics.
+            errors = {
+                key.topic_id: result
+                for key, result in results.items()
+                if isinstance(result, OttlaError) and key.topic_id in self._metadata_view.image.topics_by_id
+            }
+            await _store(shard, StatesDeleted(group_id, partitions.keys() - errors.keys()))
+        return errors
+
+    async def delete_all(self, group_id: str) -> None:
+        """Delete all states of a group, before the group itself. Raises the errors of `delete`, and the first one."""
+        for error in (await self.delete(group_id)).values():
+            raise error
+
+    async def _change(self, shard: GroupShard, intents: Mapping[SharePartitionKey, Intent]) -> Results:
+        results: Results = {}
+        self._changes |= {key: (shard, intent) for key, intent in intents.items()}
+        try:
+            await self._load(intents, results, has_change=True)
+        finally:
+            for key in intents:
+                del self._changes[key]
+        return results
+
+    async def _load(self, keys: Collection[SharePartitionKey], results: Results, *, has_change: bool) -> None:
+        """Let the leaders load share-partitions, and add each result as it arrives."""
+
+        async def load(key: SharePartitionKey) -> None:
+            topic = self._metadata_view.image.topics_by_id.get(key.topic_id)
+            try:
+                if topic is None:
+                    raise UnknownTopicError(f"no topic has the id {key.topic_id}")
+                request = LoadSharePartition(key, topic.name, has_change)
+                results[key] = await self.loads.call_target(request, WRITE_TIMEOUT_S, WRITE_TIMEOUT_S)
+            except PeerGoneError as error:
+                results[key] = CoordinatorNotAvailableError(f"{error}: try again")
+            except OttlaError as error:
+                results[key] = error
+
+        ordered = list(keys)
+        for first in range(0, len(ordered), PARTITIONS_PER_STEP):
+            await asyncio.gather(*map(load, ordered[first : first + PARTITIONS_PER_STEP]))
+
+
+async def _store(shard: GroupShard, request: CoordinatorRequest[Coordinator, None]) -> None:
+    try:
+        async with asyncio.timeout(WRITE_TIMEOUT_S):
+            await shard.call(request)
+    except TimeoutError:
+        raise CoordinatorNotAvailableError(
+            f"{shard.partition.name} has not committed the change within {WRITE_TIMEOUT_S:g} s: send it again"
+        ) from None
+
+
+def keys_of(group_id: str, partitions: SharePartitions) -> list[SharePartitionKey]:
+    """Return the keys of a group's partitions."""
+    return [
+        SharePartitionKey(group_id, topic_id, number)
+        for topic_id, numbers in partitions.items()
+        for number in sorted(numbers)
+    ]
+
+
+def _by_topic(keys: Collection[SharePartitionKey]) -> dict[UUID, list[int]]:
+    partitions: dict[UUID, list[int]] = {}
+    for key in keys:
+        partitions.setdefault(key.topic_id, []).append(key.partition)
+    return partitions
+
+
+def _succeeded(results: Results) -> dict[UUID, list[int]]:
+    return _by_topic([key for key, result in results.items() if not isinstance(result, OttlaError)])

@@ -1,0 +1,134 @@
+"""Records of `__share_group_state`, with Kafka's schema for snapshots, so that Kafka's tools can read them.
+
+Kafka also writes updates between the snapshots. Ottla writes a whole snapshot each time: a repeated write then changes
+nothing, and compaction removes the old ones. Source: Kafka's ShareSnapshotKey.json and ShareSnapshotValue.json.
+"""
+
+import struct
+from base64 import urlsafe_b64encode
+from collections.abc import Sequence
+from enum import IntEnum
+from itertools import starmap
+from typing import NamedTuple
+from uuid import UUID
+
+from msgspec import Struct
+from msgspec.structs import astuple, replace
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.common.formats import unknown_format
+from ottla.kraft.metadata.config_engine import INT32_MAX
+from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
+from ottla.wire.errors import WireError
+from ottla.wire.primitives import read_uvarint, write_uvarint
+
+_KEY_START = struct.Struct(">hh")
+_KEY_END = struct.Struct(">16si")
+_VALUE_START = struct.Struct(">hiiiqqq")
+_BATCH = struct.Struct(">qqbhx")
+_COMPLETE_COUNT = struct.Struct(">bbbi")
+"""One tagged field, with the tag 0 and four bytes (KIP-1226)."""
+
+
+class DeliveryState(IntEnum):
+    """The state of a record in a share group, with Kafka's numbers."""
+
+    AVAILABLE = 0
+    ACQUIRED = 1
+    ACKNOWLEDGED = 2
+    """A member has accepted it."""
+    ARCHIVED = 4
+    """It was rejected, has reached the delivery limit, or is no record for consumers."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the record is never delivered again."""
+        return self >= DeliveryState.ACKNOWLEDGED
+
+
+class SharePartitionKey(NamedTuple):
+    """Identifies a share-partition: one partition as one share group reads it."""
+
+    group_id: str
+    topic_id: UUID
+    partition: int
+
+    @property
+    def coordinator_key(self) -> str:
+        """The text whose hash chooses the partition of `__share_group_state`, as in Kafka."""
+        return f"{self.group_id}:{urlsafe_b64encode(self.topic_id.bytes).decode().rstrip('=')}:{self.partition}"
+
+
+class StateBatch(NamedTuple):
+    """Consecutive records with the same stored state. A lock is never stored."""
+
+    first_offset: int
+    last_offset: int
+    state: DeliveryState
+    delivery_count: int
+
+
+class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
+    """The stored state of a share-partition. A record from `start_offset` on that no batch names is undelivered."""
+
+    snapshot_epoch: int
+    """Increases with each write."""
+    state_epoch: int
+    """Differs from that of an earlier, deleted state with the same key."""
+    leader_epoch: int
+    """The epoch of the partition's leader that has written it."""
+    start_offset: int
+    """All records before it are complete."""
+    created_wall_ms: int
+    written_wall_ms: int
+    batches: Sequence[StateBatch] = ()
+
+    @property
+    def complete_count(self) -> int:
+        """The number of offsets after the start offset that are complete."""
+        return sum(last - first + 1 for first, last, state, _ in self.batches if state.is_complete)
+
+    def lag(self, end_offset: int) -> int:
+        """Return the number of offsets before the end of the partition that are not complete."""
+        return max(0, end_offset - self.start_offset - self.complete_count)
+
+
+class ShareStateRecord(NamedTuple):
+    """One record of `__share_group_state`."""
+
+    key: SharePartitionKey
+    snapshot: ShareSnapshot | None
+    """None for a tombstone."""
+
+    @property
+    def stands_alone(self) -> bool:
+        """Return True: each record has the whole state of its key."""
+        return True
+
+    def encoded(self) -> tuple[bytes, bytes | None]:
+        """Return the key and value for the log."""
+        group = self.key.group_id.encode()
+        key = _KEY_START.pack(0, len(group)) + group + _KEY_END.pack(self.key.topic_id.bytes, self.key.partition)
+        if (snapshot := self.snapshot) is None:
+            return key, None
+        value = bytearray(_VALUE_START.pack(0, *astuple(snapshot)[:-1]))
+        write_uvarint(value, len(snapshot.batches) + 1)
+        value += b"".join(starmap(_BATCH.pack, snapshot.batches))
+        return key, bytes(value + _COMPLETE_COUNT.pack(1, 0, 4, min(snapshot.complete_count, INT32_MAX)))
+
+
+def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSnapshot]:
+    """Decode a record that is no tombstone. Raises UnknownFormatError, and CoordinatorNotAvailableError for damage."""
+    try:
+        kind, version = int.from_bytes(key[:2]), int.from_bytes(value[:2])
+        if kind or version:
+            raise unknown_format(f"a record of {SHARE_STATE_TOPIC}", f"type {kind}, version {version}")
+        topic_id, partition = _KEY_END.unpack(key[-_KEY_END.size :])
+        group_id = key[_KEY_START.size : -_KEY_END.size].decode()
+        count, position = read_uvarint(memoryview(value), _VALUE_START.size)
+        rows = _BATCH.iter_unpack(value[position : position + (count - 1) * _BATCH.size])
+        batches = [StateBatch(first, last, DeliveryState(state), deliveries) for first, last, state, deliveries in rows]
+        snapshot = replace(ShareSnapshot(*_VALUE_START.unpack_from(value)[1:]), batches=batches)
+    except (WireError, struct.error, ValueError, IndexError) as error:
+        raise CoordinatorNotAvailableError(f"a record of {SHARE_STATE_TOPIC} cannot be read: {error}") from None
+    return SharePartitionKey(group_id, UUID(bytes=topic_id), partition), snapshot
