@@ -28,6 +28,7 @@ from ottla.cluster.shares.records import SharePartitionKey, ShareSnapshot
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.recovery import LEADER_EPOCHS
 from ottla.kraft.metadata.share_config import ShareSettings
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
 
@@ -219,6 +220,11 @@ class SharePartitionLeader:
     def _check_truncation(self, records: SharePartition, stored_epoch: int) -> None:
         """Deliver the records that have replaced lost ones, as a consumer does after KIP-320."""
         end_offset = self.partition.log.end_offset_for_epoch(stored_epoch).end_offset
+        if self.leader_epoch - stored_epoch > LEADER_EPOCHS // 2:
+            # The state is from before a restore. A tiered log forgets where that was, as its local segments go.
+            for topic, number, restored_end in self._node.metadata_view.image.restore.ends:
+                if (topic, number) == (self.partition.topic, self.key.partition):
+                    end_offset = min(end_offset, restored_end)
         if 0 <= end_offset < records.end_offset:
             self._log(logging.WARNING, "share group was beyond the log", was=records.end_offset, now=end_offset)
             records.log_truncated(end_offset)

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownTopicOrPartitionError
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.shares.leader import LeaderDependencies, SharePartitionLeader
@@ -33,7 +32,7 @@ class SharePartitionLeaders:
             finally:
                 self._tasks = None
                 for leader in self.all_leaders():
-                    self._close(leader, "this node is stopping")
+                    self._close(leader, NotLeaderOrFollowerError("this node is stopping"))
 
     def all_leaders(self, group_id: str | None = None) -> Iterator[SharePartitionLeader]:
         """Yield the share-partitions that are loading or serving: all, or those of one group."""
@@ -42,9 +41,10 @@ class SharePartitionLeaders:
     def roles_changed(self) -> None:
         """Close the share-partitions whose leader epoch has ended."""
         for leader in self.all_leaders():
-            role = leader.partition.role
-            if not isinstance(role, LeaderState) or role.leader_epoch != leader.leader_epoch:
-                self._close(leader, "its leader epoch has ended")
+            try:
+                leader.partition.leader_in(leader.leader_epoch)
+            except NotLeaderOrFollowerError as error:
+                self._close(leader, error.with_traceback(None))
 
     def open(self, key: SharePartitionKey, partition: Partition, *, has_change: bool = False) -> SharePartitionLeader:
         """Return the share-partition of a key, which may still be loading. Raises NotLeaderOrFollowerError."""
@@ -56,7 +56,7 @@ class SharePartitionLeaders:
             is_current = leader.partition is partition and leader.leader_epoch == leader_epoch
             if is_current and leader.error is None and not has_change:
                 return leader
-            self._close(leader, "its state is loaded again")
+            self._close(leader, NotLeaderOrFollowerError(f"the share state of {partition.name} is loaded again"))
         if self._tasks is None:
             raise NotLeaderOrFollowerError(f"this node is starting or stopping, so it does not serve {partition.name}")
         leader = SharePartitionLeader(key, partition, self._node)
@@ -67,9 +67,9 @@ class SharePartitionLeaders:
         await leader.run_share_partition(has_change=has_change)
         del self._leaders[leader.key]
 
-    def _close(self, leader: SharePartitionLeader, reason: str) -> None:
+    def _close(self, leader: SharePartitionLeader, error: NotLeaderOrFollowerError) -> None:
         self._leaders.pop(leader.key)[1].cancel()
-        leader.close(NotLeaderOrFollowerError(f"the locks on {leader.partition.name} are released: {reason}"))
+        leader.close(error)
 
     async def handle_rpc(self, request: LoadSharePartition) -> SharePartitionOffsets:
         """Load a share-partition for its group's coordinator, and return its progress."""

@@ -1,10 +1,12 @@
 """A simulated cluster with an object store, and the calls that its tests need."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import count
 from typing import Any
+from unittest.mock import patch
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.object_storage.backups import garbage_collection
@@ -248,3 +250,25 @@ async def collect_garbage(cluster: BackedUpCluster, *, after_a_day: bool) -> int
     objects |= {key: (data, modified_ms - age_ms) for key, (data, modified_ms) in objects.items()}
     kept = await runtime.catalog.restore_points(URL, (await cluster.back_up()).cluster_id)
     return await GarbageCollection(runtime._node, runtime.catalog, URL, kept).delete_unused()
+
+
+async def back_up_during(
+    cluster: BackedUpCluster, step: int, work: Callable[[], Awaitable[object]], wait_s: float = 2
+) -> None:
+    """Make one attempt at a restore point, which pauses after a step while the work can proceed."""
+    await cluster.back_up()
+    controller = next(broker for broker in cluster.brokers() if broker.controller.active)
+    read, reads, attempt, tasks = controller.driver.read, count(), asyncio.current_task(), []
+
+    async def delayed_read() -> object:
+        # The attempt reads from the quorum before each step, and after the last. Not every step sends other requests.
+        if asyncio.current_task() is attempt and next(reads) == step + 1:
+            tasks.append(asyncio.ensure_future(work()))
+            await asyncio.wait(tasks, timeout=wait_s)
+        return await read()
+
+    try:
+        with patch.object(controller.driver, "read", delayed_read):
+            await controller.object_storage.runtime.restore_points.create()
+    finally:
+        await tasks[0]

@@ -1,10 +1,7 @@
 """What happens while a restore point is cut."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from itertools import count
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 
@@ -20,34 +17,12 @@ from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.lab.sim_cluster import until
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.delays import publish_with_retries, request
-from tests.simulation.object_storage.backed_up import LIMIT_S, BackedUpCluster, backed_up_cluster, restored
+from tests.simulation.object_storage.backed_up import LIMIT_S, back_up_during, backed_up_cluster, restored
 from tests.simulation.transactions.clients import RawProducer
 
 pytestmark = pytest.mark.virtual_time
 
 ALL_STEPS = pytest.mark.parametrize("step", range(len(STEPS)))
-
-
-async def back_up_during(
-    cluster: BackedUpCluster, step: int, work: Callable[[], Awaitable[object]], wait_s: float = 2
-) -> None:
-    """Make one attempt at a restore point, which pauses after a step while the work can proceed."""
-    await cluster.back_up()
-    controller = next(broker for broker in cluster.brokers() if broker.controller.active)
-    read, reads, attempt, tasks = controller.driver.read, count(), asyncio.current_task(), []
-
-    async def delayed_read() -> object:
-        # The attempt reads from the quorum before each step, and after the last. Not every step sends other requests.
-        if asyncio.current_task() is attempt and next(reads) == step + 1:
-            tasks.append(asyncio.ensure_future(work()))
-            await asyncio.wait(tasks, timeout=wait_s)
-        return await read()
-
-    try:
-        with patch.object(controller.driver, "read", delayed_read):
-            await controller.object_storage.runtime.restore_points.create()
-    finally:
-        await tasks[0]
 
 
 @pytest.mark.parametrize("step", range(1, len(STEPS)))

@@ -9,6 +9,7 @@ from uuid import UUID
 from ottla.client.kafka.connection import BrokerConnection
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.shares.acknowledgements import AcknowledgeType
 from ottla.cluster.shares.records import SharePartitionKey
 from ottla.errors import ErrorCode
@@ -17,6 +18,7 @@ from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ConfigsAltered
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
+from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
@@ -24,10 +26,12 @@ from ottla.records.stream import decode_batches
 from ottla.wire.messages import alter_share_group_offsets as altering
 from ottla.wire.messages import describe_share_group_offsets as describing
 from ottla.wire.messages import share_acknowledge, share_fetch
+from ottla.wire.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
 from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from ottla.wire.schema import Request, Response
 from tests.simulation.brokers import TOPIC, create_topic, produce_once, settled
-from tests.simulation.transactions.clients import LIMIT_S, TransactionCluster, retried
+from tests.simulation.object_storage.backed_up import URL, BackedUpCluster
+from tests.simulation.transactions.clients import LIMIT_S, retried
 from tests.support.callers import ANYBODY
 
 GROUP = "queue"
@@ -37,7 +41,7 @@ NOT_YET = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, Er
 R = TypeVar("R", bound=Response)
 
 
-class ShareCluster(TransactionCluster):
+class ShareCluster(BackedUpCluster):
     """Has one coordinator for all groups, and reaches its nodes through their Kafka listeners."""
 
     has_kafka = True
@@ -72,10 +76,8 @@ class ShareCluster(TransactionCluster):
             return broker
 
         connection = await self.connect(await retried(loaded_coordinator))
-        try:
-            return await connection.call(request, response_type, version)
-        finally:
-            connection.close()
+        # The connection stays open, because its end would shorten the session of a member.
+        return await connection.call(request, response_type, version)
 
     async def change(self, request: requests.ControllerRequest) -> Any:
         """Change the metadata, and wait until all nodes know."""
@@ -85,13 +87,22 @@ class ShareCluster(TransactionCluster):
         await until(lambda: all(other.image.offset >= offset for other in self.brokers()), LIMIT_S, "the change")
         return reply
 
-    async def configure(self, settings: Mapping[str, str], resource: ConfigResource | None = None) -> Refusal | None:
-        change = requests.ConfigChange(
-            resource=resource or ConfigResource(ResourceType.GROUP, GROUP), set=dict(settings)
-        )
+    async def configure_group(self, settings: Mapping[str, str]) -> Refusal | None:
+        change = requests.ConfigChange(resource=ConfigResource(ResourceType.GROUP, GROUP), set=dict(settings))
         reply = await self.change(requests.AlterConfigs(changes=(change,)))
         assert isinstance(reply, ConfigsAltered)
         return reply.changes[0].refusal
+
+    async def move_leader(self, *replicas: int) -> None:
+        """Give the first partition these replicas, and let the first of them lead."""
+        move = requests.Reassignment(topic=TOPIC, partition=0, replicas=replicas)
+        await self.change(requests.AlterPartitionReassignments(reassignments=(move,)))
+        await self.change(requests.ElectLeaders(partitions=((TOPIC, 0),)))
+        await until(lambda: self.leader(TOPIC).node_id == replicas[0], LIMIT_S, "the new leader")
+
+    async def delete_group(self) -> int:
+        response = await self.to_coordinator(DeleteGroupsRequest(groups_names=(GROUP,)), DeleteGroupsResponse, 2)
+        return response.results[0].error_code
 
     async def produce(self, count: int, partition: int = 0, key: bytes | None = None) -> None:
         """Append one batch."""
@@ -120,8 +131,18 @@ class ShareCluster(TransactionCluster):
 
 
 @asynccontextmanager
-async def share_cluster(partitions: int = 1, seed: int = 1, **settings: Any) -> AsyncIterator[ShareCluster]:
-    cluster = ShareCluster(seed, **settings)
+async def share_cluster(
+    partitions: int = 1,
+    seed: int = 1,
+    configs: Mapping[str, str] | None = None,
+    stores: SimObjectStores | None = None,
+    **settings: Any,
+) -> AsyncIterator[ShareCluster]:
+    """Start three nodes. With `stores` they have backups, and with 0 partitions they have no topic."""
+    cluster = ShareCluster(seed, log_retention_check_interval_ms=500, **settings)
+    if stores is not None:
+        cluster.stores = stores
+        cluster.static |= {"remote.storage.url": URL}
     cluster.channels, cluster.connections = SimChannels(cluster), []
     cluster.static |= {
         "offsets.topic.num.partitions": "1",
@@ -131,8 +152,10 @@ async def share_cluster(partitions: int = 1, seed: int = 1, **settings: Any) -> 
     }
     cluster.start_all()
     try:
-        await create_topic(cluster, cluster.stream("admin"), partitions, min_isr=2)
-        await until(lambda: settled(cluster, partitions), LIMIT_S, "the logs")
+        await until(lambda: cluster.is_whole() and all(node.serves for node in cluster.nodes), LIMIT_S, "all nodes")
+        if partitions:
+            await create_topic(cluster, cluster.stream("admin"), partitions, 2, **configs or {})
+            await until(lambda: settled(cluster, partitions), LIMIT_S, "the logs")
         yield cluster
     finally:
         for connection in cluster.connections:
@@ -221,6 +244,17 @@ class RawShareConsumer:
             for acquired in entry.acquired_records:
                 acquired_offsets = offsets.intersection(range(acquired.first_offset, acquired.last_offset + 1))
                 deliveries |= dict.fromkeys(sorted(acquired_offsets), acquired.delivery_count)
+        return deliveries
+
+    async def drain(self) -> dict[int, int]:
+        """Open a new session, accept everything that it delivers, and return the delivery counts."""
+        self.disconnect()
+        await self.cluster.offset_of(OffsetQuery.LATEST, number=self.partition)
+        deliveries: dict[int, int] = {}
+        while records := await self.fetch(max_wait_ms=10_000):
+            assert not records.keys() & deliveries.keys(), "an accepted record is delivered again"
+            deliveries |= records
+            assert not await self.acknowledge(ACCEPT, *records)
         return deliveries
 
     async def acknowledge(self, acknowledge_type: int, *offsets: int, **fields: Any) -> int:

@@ -54,10 +54,12 @@ NOT_IN_REQUEST = {
     "Acknowledge": TOPIC,
     "ShareGroupDescribe": TOPIC,
     "ShareAcknowledge": TOPIC,
+    "DescribeShareGroupOffsets": TOPIC,
+    "AlterShareGroupOffsets": TOPIC,
     "DeleteShareGroupOffsets": TOPIC,
 }
-"""Rights that the matrix's requests do not need. Those for the topics of a group, and for transactions, have
-tests of their own."""
+"""Rights that the matrix's requests do not need. Those for the topics of a group, for transactions and for share
+groups have tests of their own."""
 
 
 class Answer(NamedTuple):

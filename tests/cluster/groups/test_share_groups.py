@@ -1,0 +1,116 @@
+"""The members of share groups, their assignment, and the records that store them."""
+
+import random
+from collections import Counter
+from typing import Any
+from uuid import UUID
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.coordination.step import PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.groups.coordinator import Coordinator
+from ottla.cluster.groups.errors import FencedMemberEpochError, GroupIdNotFoundError, GroupMaxSizeReachedError
+from ottla.cluster.groups.records.group_record import GroupRecord
+from ottla.cluster.groups.records.share import ShareGroupMemberMetadataValue
+from ottla.cluster.groups.settings import GroupSettings, MemberClient
+from ottla.cluster.groups.share.state import NEW_MEMBER, GroupTopic, ShareGroupState
+from ottla.cluster.groups.share_requests import ShareHeartbeat
+from ottla.cluster.groups.step import GroupStep
+from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.wire.messages.offset_commit import OffsetCommitRequest
+from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+
+NOW = Timestamps(0, 0)
+
+
+class Harness:
+    def __init__(self) -> None:
+        self.coordinator = Coordinator(GroupSettings(share_max_size=3), random.Random(1))
+        self.log: list[GroupRecord] = []
+
+    def decide(self, member_id: str, epoch: int = 0) -> GroupStep:
+        request = ShareGroupHeartbeatRequest(
+            group_id="g", member_id=member_id, member_epoch=epoch, subscribed_topic_names=None if epoch else ("t",)
+        )
+        return ShareHeartbeat(request, MemberClient("c", "/h"), False).decide(self.coordinator, PendingReply(1), NOW)
+
+    def commit(self, step: GroupStep) -> Any:
+        self.log += step.records
+        if step.on_commit is not None:
+            step.on_commit()
+        return step.answers[0].response if step.answers else None
+
+    def heartbeat(self, member_id: str, epoch: int = 0) -> Any:
+        return self.commit(self.decide(member_id, epoch))
+
+    def successor(self) -> Coordinator:
+        coordinator = Coordinator(GroupSettings(), random.Random(2))
+        for record in self.log:
+            coordinator.read(*record.encoded(), NOW)
+        coordinator.loaded(NOW)
+        return coordinator
+
+
+@given(st.integers(1, 20), st.integers(1, 20))
+def test_every_member_and_partition_is_assigned_and_the_load_is_even(members: int, partitions: int) -> None:
+    member = NEW_MEMBER._replace(subscription=ShareGroupMemberMetadataValue(subscribed_topic_names=("t",)))
+    topic = GroupTopic("t", frozenset({partitions}), frozenset(range(partitions)))
+    state = ShareGroupState(1, {str(number): member for number in range(members)}, {UUID(int=1): topic})
+    assigned = [state.target_assignment(member_id)[0].partitions for member_id in state.members]
+    sharing = Counter(partition for numbers in assigned for partition in numbers)
+    assert sharing.keys() == topic.initialized
+    assert min(map(len, assigned)) >= partitions / members
+    assert members / partitions <= min(sharing.values()) <= max(sharing.values()) < members / partitions + 2
+
+
+def test_a_member_may_repeat_a_heartbeat_whose_response_was_lost() -> None:
+    harness = Harness()
+    first = harness.heartbeat("a").member_epoch
+    harness.heartbeat("b")
+    lost = harness.heartbeat("a", first)
+    assert lost.assignment is not None
+    assert harness.heartbeat("a", first) == lost
+    with pytest.raises(FencedMemberEpochError):
+        harness.heartbeat("a", lost.member_epoch + 1)
+    assert harness.heartbeat("a").member_epoch == lost.member_epoch, "Q4: a member may always join again"
+
+
+def test_a_full_group_refuses_only_new_members() -> None:
+    harness = Harness()
+    for member_id in "abca":
+        harness.heartbeat(member_id)
+    with pytest.raises(GroupMaxSizeReachedError, match=r"group\.share\.max\.size=3"):
+        harness.heartbeat("d")
+
+
+def test_an_answer_waits_for_the_records_that_it_depends_on_and_a_failed_write_is_undone() -> None:
+    harness = Harness()
+    step = harness.decide("a")
+    assert not harness.decide("a").answers
+    assert len(step.answers) == 2
+    assert step.on_failure is not None
+    step.on_failure(CoordinatorNotAvailableError())
+    assert not harness.coordinator.exists("g")
+
+
+def test_the_next_coordinator_has_the_same_group_until_it_is_deleted() -> None:
+    harness = Harness()
+    for member_id, epoch in (("a", 0), ("b", 0), ("a", 1), ("b", -1), ("a", -1)):
+        harness.heartbeat(member_id, epoch)
+        assert harness.successor().groups.share.current("g") == harness.coordinator.groups.share.current("g")
+    assert harness.coordinator.expire_offsets(Timestamps(0, 2**60)) == []
+    harness.commit(harness.coordinator.delete_group("g"))
+    assert harness.successor().group_ids() == harness.coordinator.group_ids() == []
+
+
+@pytest.mark.parametrize("producer", [None, ProducerIdAndEpoch(1, 0)])
+def test_a_share_group_takes_no_committed_offsets(producer: ProducerIdAndEpoch | None) -> None:
+    harness = Harness()
+    harness.heartbeat("a")
+    request = OffsetCommitRequest(group_id="g", generation_id_or_member_epoch=-1)
+    with pytest.raises(GroupIdNotFoundError, match="is a share group"):
+        harness.coordinator.commit("g", {}, request, NOW, producer)

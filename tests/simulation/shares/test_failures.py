@@ -1,0 +1,264 @@
+"""Share groups while leaders and coordinators fail, and after a restore."""
+
+import asyncio
+from contextlib import suppress
+from itertools import count
+from random import Random
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.object_storage.backups.consistent_cut import STEPS
+from ottla.cluster.services.shares.messages import LoadSharePartition
+from ottla.cluster.shares.coordinator import WriteState
+from ottla.cluster.shares.records import SharePartitionKey
+from ottla.errors import ErrorCode
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.lab.object_store import SimObjectStores
+from ottla.lab.sim_cluster import until
+from tests.simulation.brokers import TOPIC
+from tests.simulation.object_storage.backed_up import TIERED, back_up_during
+from tests.simulation.shares.clients import ACCEPT, GROUP, RELEASE, RawShareConsumer, ShareCluster, share_cluster
+from tests.simulation.transactions.clients import LIMIT_S
+
+pytestmark = pytest.mark.virtual_time
+
+
+def refusing_writes(cluster: ShareCluster) -> Any:
+    """Return a context in which the share coordinator is alive, but cannot store anything."""
+    error = CoordinatorNotAvailableError("its disk is full")
+    return patch.object(cluster.share_coordinator().shares.coordinators, "handle_rpc", side_effect=error)
+
+
+async def test_a_failover_before_the_first_fetch_skips_nothing() -> None:
+    async with share_cluster() as cluster:
+        await cluster.produce(2)
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(2)
+        await cluster.restart_all()
+        assert await consumer.drain() == {2: 1, 3: 1}
+
+
+async def test_q2_records_between_accepted_ones_are_delivered_after_a_failover() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(7)
+        await consumer.fetch()
+        assert not await consumer.acknowledge(ACCEPT, 1, 3, 5)
+        assert not await consumer.acknowledge(RELEASE, 4)
+        await cluster.kill(cluster.leader(TOPIC).node_id)
+        assert await consumer.drain() == {0: 1, 2: 1, 4: 2, 6: 1}
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+@pytest.mark.parametrize("write", range(3))
+async def test_q4_a_member_joins_although_a_coordinator_dies_at_any_write(write: int, is_committed: bool) -> None:
+    """The first heartbeat stores the member, the start offset, and that the partition is initialized."""
+    async with share_cluster() as cluster:
+        append, writes, reached = CoordinatorShard._append, count(), asyncio.Event()
+        victims: list[tuple[CoordinatorShard[Any], int]] = []
+
+        def noting_append(shard: CoordinatorShard[Any], *arguments: Any) -> Any:
+            appended = append(shard, *arguments)
+            if next(writes) == write:
+                victims.append((shard, appended.end_offset))
+                reached.set()
+            return appended
+
+        async def kill_the_writer() -> None:
+            await reached.wait()
+            ((shard, end_offset),) = victims
+            await shard.wait_until(lambda: not is_committed or shard.partition.high_watermark >= end_offset)
+            await cluster.kill(cluster.leader(shard.partition.topic, shard.partition.identity.partition).node_id)
+
+        consumer = RawShareConsumer(cluster)
+        with patch.object(CoordinatorShard, "_append", noting_append):
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(kill_the_writer())
+                with suppress(EOFError):
+                    await consumer.heartbeat()
+        await consumer.join()
+        await cluster.produce(2)
+        assert await consumer.drain() == {0: 1, 1: 1}
+        await consumer.leave()
+        assert (await cluster.delete_group(), cluster.stored_keys()) == (ErrorCode.NONE, [])
+
+
+async def test_a_new_group_coordinator_keeps_the_members_and_removes_silent_ones() -> None:
+    async with share_cluster(partitions=2) as cluster:
+        staying, silent = await RawShareConsumer(cluster, "a").join(), await RawShareConsumer(cluster, "b").join()
+        await staying.heartbeat()
+        assert (staying.assigned, silent.assigned) == ([0], [1])
+        await cluster.kill(cluster.leader(OFFSETS_TOPIC).node_id)
+        response = await staying.heartbeat()
+        assert (response.error_code, response.assignment) == (ErrorCode.NONE, None)
+        async with asyncio.timeout(50):
+            while staying.assigned != [0, 1]:
+                await asyncio.sleep(1)
+                assert not (await staying.heartbeat()).error_code
+        assert (await silent.heartbeat()).error_code == ErrorCode.UNKNOWN_MEMBER_ID
+
+
+async def test_q5_a_reset_holds_after_a_restart_and_a_late_request_does_not_repeat_it() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(4)
+        assert len(await consumer.drain()) == 4
+        await consumer.leave()
+        assert await cluster.reset(1) == ErrorCode.NONE
+        await cluster.restart_all()
+        assert await cluster.offsets() == {0: (1, 3)}
+        assert await (await consumer.join()).drain() == {1: 1, 2: 1, 3: 1}
+        late = LoadSharePartition(SharePartitionKey(GROUP, cluster.topic_id, 0), TOPIC, has_change=True)
+        await cluster.leader(TOPIC).shares.leaders.handle_rpc(late)
+        assert await consumer.drain() == {}
+
+
+async def test_a_reset_reaches_a_leader_that_has_the_state_in_memory() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(2)
+        assert len(await consumer.drain()) == 2
+        await consumer.leave()
+        assert await cluster.reset(0) == ErrorCode.NONE
+        assert await (await consumer.join()).fetch() == {0: 1, 1: 1}
+
+
+@pytest.mark.parametrize("delay_ms", [0, 0.5, 1, 2, 4, 8])
+async def test_q6_a_connection_that_breaks_with_acknowledgements_in_flight_loses_no_record(delay_ms: float) -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(4)
+        assert await consumer.fetch(max_records=2) == {0: 1, 1: 1}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(delay_ms / 1000):
+                await consumer.fetch(accepted=[0], max_records=1)
+        consumer.disconnect()
+        await until(lambda: not len(cluster.leader(TOPIC).shares.fetch.sessions), 1, "the end of the session")
+        assert await consumer.acknowledge(ACCEPT, 1, share_session_epoch=2) == ErrorCode.SHARE_SESSION_NOT_FOUND
+        assert (await consumer.drain()).keys() - {0} == {1, 2, 3}
+        assert await cluster.offsets() == {0: (4, 0)}
+
+
+async def test_q1_nothing_is_confirmed_or_delivered_while_the_state_cannot_be_stored() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(3)
+        assert await consumer.fetch(max_records=1) == {0: 1}
+        with refusing_writes(cluster):
+            (entry,) = (await consumer.send_fetch(accepted=[0])).responses[0].partitions
+            assert entry.acknowledge_error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+            assert (entry.error_code, entry.records, entry.acquired_records) == (
+                ErrorCode.NOT_LEADER_OR_FOLLOWER,
+                b"",
+                (),
+            )
+            assert await consumer.acknowledge(ACCEPT, 0) == ErrorCode.COORDINATOR_NOT_AVAILABLE
+            assert await consumer.fetch() == {}
+        assert await consumer.fetch(max_wait_ms=5_000) == {1: 1, 2: 1}, "records that were not sent have no delivery"
+
+
+async def test_a_leader_that_does_not_know_of_its_successor_delivers_and_confirms_nothing() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(2)
+        assert await consumer.fetch(max_records=1) == {0: 1}
+        coordinators = cluster.share_coordinator().shares.coordinators
+        key = SharePartitionKey(GROUP, cluster.topic_id, 0)
+        state = coordinators.runtime.shard(key.coordinator_key).machine.state_of(key)
+        assert state.snapshot is not None
+        accepted = replace(state.snapshot, snapshot_epoch=state.version.successor().snapshot_epoch, start_offset=2)
+        await coordinators.handle_rpc(WriteState(key, state.version, accepted))
+        (entry,) = (await consumer.send_fetch(accepted=[0])).responses[0].partitions
+        assert entry.error_code == entry.acknowledge_error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert not entry.acquired_records
+        assert await consumer.fetch() == {}
+
+
+async def test_a_waiting_fetch_learns_of_the_new_leader_at_once() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await consumer.fetch()
+        replicas = sorted(cluster.ids, key=lambda node_id: node_id == cluster.leader(TOPIC).node_id)
+        async with asyncio.timeout(5), asyncio.TaskGroup() as tasks:
+            waiting = tasks.create_task(consumer.send_fetch(max_wait_ms=60_000))
+            await cluster.move_leader(*replicas)
+        (entry,) = waiting.result().responses[0].partitions
+        assert (entry.error_code, entry.current_leader.leader_id) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, replicas[0])
+        assert [endpoint.node_id for endpoint in waiting.result().node_endpoints] == replicas[:1]
+
+
+async def test_records_that_replace_lost_ones_after_an_unclean_election_are_delivered() -> None:
+    async with share_cluster(partitions=0) as cluster:
+        settings = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
+        await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2),), configs=settings),)))
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(1)
+        await cluster.kill(2)
+        await cluster.produce(3)
+        assert len(await consumer.drain()) == 4
+        cluster.pause(1)
+        await cluster.start(2)
+        await cluster.kill(1)
+        await until(lambda: cluster.leader(TOPIC).node_id == 2, LIMIT_S, "the unclean election")
+        await cluster.produce(5)
+        assert list(await consumer.drain()) == [1, 2, 3, 4, 5]
+
+
+async def test_a_lost_state_repeats_records_and_skips_none() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(2)
+        coordinators = cluster.share_coordinator().shares.coordinators
+        key = SharePartitionKey(GROUP, cluster.topic_id, 0)
+        version = coordinators.runtime.shard(key.coordinator_key).machine.state_of(key).version
+        await coordinators.handle_rpc(WriteState(key, version, None))
+        await cluster.restart_all()
+        assert await consumer.drain() == {0: 1, 1: 1}
+
+
+@pytest.mark.parametrize("step", range(1, len(STEPS)))
+async def test_a_restore_never_has_an_acceptance_without_its_output(step: int) -> None:
+    async with share_cluster(stores=SimObjectStores(Random(1))) as source:
+        await source.create({}, "output")
+        consumer = await RawShareConsumer(source).join()
+        await source.produce(2)
+        await consumer.fetch()
+        assert not await consumer.acknowledge(ACCEPT, 0)
+
+        async def process() -> None:
+            await source.write("result", topic="output")
+            assert not await consumer.acknowledge(ACCEPT, 1)
+
+        await back_up_during(source, step, process)
+    async with share_cluster(partitions=0, seed=2, stores=source.stores) as cluster:
+        await cluster.restore()
+        again = await (await RawShareConsumer(cluster).join()).drain()
+        # The third step cuts the offsets, and the last one the output.
+        assert (list(again), len(await cluster.read("output"))) == ([1] * (step >= 2), int(step < len(STEPS) - 1))
+
+
+@pytest.mark.parametrize("configs", [{}, TIERED], ids=["local", "tiered"])
+async def test_a_group_that_is_beyond_a_partial_restore_point_gets_the_new_records(configs: dict[str, str]) -> None:
+    async with share_cluster(partitions=0, stores=SimObjectStores(Random(1))) as source:
+        await source.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((3,),), configs=configs),)))
+        consumer = await RawShareConsumer(source).join()
+        await source.fill(range(4))
+        await source.back_up()
+        await source.fill(range(4, 6))
+        assert len(await consumer.fetch() | await consumer.fetch()) == 6
+        assert not await consumer.acknowledge(ACCEPT, *range(6))
+        await source.kill(3)
+        assert (await source.back_up()).incomplete_partitions == 1
+    async with share_cluster(partitions=0, seed=2, stores=source.stores) as cluster:
+        await cluster.restore(partial=True)
+        await cluster.fill(range(4, 60))
+        if configs:
+            replica = cluster.replica()
+            await until(lambda: replica.log.local_start_offset > 6, LIMIT_S, "the deletion of local segments")
+        assert list(await (await RawShareConsumer(cluster).join()).drain()) == list(range(4, 60))
