@@ -59,7 +59,8 @@ Otherwise such a variable has no effect, and the node logs a warning with Ottla'
 
 The settings of topics and brokers can also be changed at runtime; these values are stored in the cluster's metadata.
 The order of precedence, from highest to lowest, is: topic, this broker, all brokers (the cluster), the node's startup
-settings, the default. `ottla topics configs TOPIC` shows each value with its source.
+settings, the default. `ottla topics configs TOPIC` shows each value with its source, and so does
+`ottla groups configs GROUP`.
 
 The following settings come only from the metadata (topic, then cluster), and never from a single broker's settings or
 file, because the controller and every replica must use the same value ([decision

@@ -15,10 +15,13 @@ from ottla.cluster.metrics.reports import (
     CommittedPosition,
     GetNodeReport,
     GetScrapeAge,
+    GroupReport,
     NodeReport,
+    PositionState,
     Reporter,
     ReporterQuery,
     ReporterReply,
+    join_share_positions,
 )
 from ottla.cluster.metrics.scrape_times import is_first
 from ottla.cluster.peers.rpc import PeerRpc
@@ -44,6 +47,7 @@ class GroupLag(NamedTuple):
     topic: str
     partition: int
     offset: int
+    """The committed offset or the start offset, or -1 if that is unknown."""
     lag: int
     """The records that the group has not read, or -1 if that is unknown."""
     lag_s: float
@@ -106,30 +110,34 @@ class ClusterCollector:
         requests = (self._ask(node_id, GetNodeReport()) for node_id in others if node_id != reports[0].node_id)
         reports += [reply.report for reply in await asyncio.gather(*requests) if reply.report is not None]
         offsets = await _offsets(image, reports)
-        all_groups = [(report.node_id, group) for report in reports for group in report.groups]
-        positions = (position for _, group in all_groups for position in group.positions)
+        all_groups = [
+            (report.node_id, group, await _positions(image, group, reports))
+            for report in reports
+            async for group in in_slices(report.groups, 10)
+        ]
         behind = {
-            position: position.offset + lag
-            async for position in in_slices(positions)
-            if (lag := _lag(position, offsets)) > 0
+            _committed(position): offsets[position.topic, position.partition].high_watermark
+            async for position in in_slices(position for *_, positions in all_groups for position in positions)
+            if _lag(position, offsets) > 0
         }
         await self._timestamps.look_up(image, behind)
         groups = []
-        for node_id, group in all_groups:
-            lags = [self._lag(position, offsets) async for position in in_slices(group.positions)]
+        for node_id, group, positions in all_groups:
+            lags = [self._lag(position, offsets) async for position in in_slices(positions)]
             retries = group.retries, group.is_outage
             groups.append(CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *retries))
         return ClusterFacts(image, offsets, groups)
 
-    def _lag(self, position: CommittedPosition, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> GroupLag:
+    def _lag(self, position: PositionState, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> GroupLag:
         lag = _lag(position, offsets)
-        if lag > 0 and self._timestamps.records[position].offset >= position.offset + lag:
-            # Only markers and aborted records are left.
-            lag = 0
         lag_s = float(min(lag, 0))
         if lag > 0:
-            written_ms = self._timestamps.records[position].timestamp_ms
-            lag_s = max(self._now_wall_ms() - written_ms, 0) / 1000 if written_ms >= 0 else -1.0
+            record = self._timestamps.records[_committed(position)]
+            if record.offset >= offsets[position.topic, position.partition].high_watermark:
+                # Only markers and aborted records are left.
+                lag = 0
+            else:
+                lag_s = max(self._now_wall_ms() - record.timestamp_ms, 0) / 1000 if record.timestamp_ms >= 0 else -1.0
         return GroupLag(position.topic, position.partition, position.offset, lag, lag_s)
 
     async def _ask(self, node_id: int, query: ReporterQuery) -> ReporterReply:
@@ -149,9 +157,23 @@ async def _offsets(image: MetadataImage, reports: Sequence[NodeReport]) -> dict[
     return by_partition
 
 
-def _lag(position: CommittedPosition, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> int:
+async def _positions(image: MetadataImage, group: GroupReport, reports: Sequence[NodeReport]) -> list[PositionState]:
+    """Return a group's positions. Those of a share group that no node has reported have the offset -1."""
+    if not group.share_topics:
+        return [PositionState(at.topic, at.partition, at.offset) async for at in in_slices(group.positions)]
+    stored = await join_share_positions(group.group_id, (report.share_positions for report in reports))
+    topics = filter(None, map(image.topic, group.share_topics))
+    partitions = ((topic.name, number) for topic in topics for number in topic.partitions)
+    return [stored.get(partition) or PositionState(*partition, -1) async for partition in in_slices(partitions)]
+
+
+def _committed(position: PositionState) -> CommittedPosition:
+    return CommittedPosition(position.topic, position.partition, position.offset)
+
+
+def _lag(position: PositionState, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> int:
     bounds = offsets.get((position.topic, position.partition))
-    return -1 if bounds is None else max(bounds.high_watermark - position.offset, 0)
+    return -1 if bounds is None or position.offset < 0 else position.lag(*bounds)
 
 
 def total_lag(lags: Iterable[int | None]) -> int | None:

@@ -67,8 +67,12 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         Family(
             "kafka_consumergroup_current_offset",
             MetricKind.GAUGE,
-            "The committed offset of a group.",
-            (Sample(f'{{consumergroup="{group}",{at}', position.offset) for at, group, position in places),
+            "The committed offset of a group, or the start offset of a share group.",
+            (
+                Sample(f'{{consumergroup="{group}",{at}', position.offset)
+                for at, group, position in places
+                if position.offset >= 0
+            ),
         ),
         Family(
             "kafka_consumergroup_lag",
@@ -95,16 +99,17 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
 
 
 async def _sums(groups: Sequence[CoordinatedGroup]) -> list[Family]:
-    offsets: dict[tuple[str, str], int] = {}
+    positions: dict[tuple[str, str], list[int]] = {}
     by_topic: dict[tuple[str, str], list[int]] = {}
     ages: dict[str, list[float]] = {}
     places = ((group, position) for group in groups for position in group.lags)
     async for group, position in in_slices(places):
         key = (group.group_id, position.topic)
-        offsets[key] = offsets.get(key, 0) + position.offset
+        positions.setdefault(key, []).append(position.offset)
         by_topic.setdefault(key, []).append(position.lag)
         ages.setdefault(group.group_id, []).append(position.lag_s)
-    # A series is absent instead of 0 while a lag is unknown.
+    # A series is absent instead of 0 while an offset or a lag is unknown.
+    offsets = {key: sum(parts) async for key, parts in in_slices(positions.items()) if min(parts) >= 0}
     lags = {key: lag async for key, parts in in_slices(by_topic.items()) if (lag := total_lag(parts)) is not None}
     slowest = {group: max(parts) for group, parts in ages.items() if max(parts) > 0 or min(parts) >= 0}
     return [

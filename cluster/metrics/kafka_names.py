@@ -111,6 +111,13 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
         ("hot_keys", "Warnings that one key fills the read-ahead of Consume or Pull.", facts.hot_keys),
     ):
         yield single_series(f"ottla_consume_{name}_total", MetricKind.COUNTER, meaning, value)
+    yield _gauge("ottla_share_sessions", "Share consumers that fetch from this node.", facts.share_sessions)
+    yield single_series(
+        "ottla_share_over_delivery_limit_total",
+        MetricKind.COUNTER,
+        "Records that share groups have given up at their delivery limit.",
+        facts.over_delivery_limit,
+    )
     yield histogram(
         "ottla_event_loop_delay_seconds",
         "Delay of timers on the event loop, which delays everything on the node.",

@@ -126,6 +126,9 @@ class NodeSnapshot(NamedTuple):
     expired_records: int = 0
     """This and `hot_keys` come from `ConsumerCounters`."""
     hot_keys: int = 0
+    share_sessions: int = 0
+    over_delivery_limit: int = 0
+    """This comes from `ShareCounters`."""
     transactions: TransactionCounts = TransactionCounts()
     backup: BackupFacts = BackupFacts()
     degradations: Sequence[Degradation] = ()

@@ -368,7 +368,14 @@ def grpc_services(
         transactions=TransactionServices(broker.transaction_admin, broker.open_transactions, broker.clock),
         backups=BackupServices(broker.object_storage, broker.authorizer),
     )
-    groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.transactions, broker.advertised_metadata)
+    groups = GrpcGroups(
+        listener,
+        broker.groups,
+        broker.shares.groups,
+        broker.group_location,
+        broker.transactions,
+        broker.advertised_metadata,
+    )
     messaging = GrpcMessaging(
         listener,
         GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory, broker.lease),

@@ -107,6 +107,12 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind: `ottla groups describe {{ $labels.group }}` says why"
 
+      - alert: OttlaDeliveryLimitReached
+        expr: increase(ottla_share_over_delivery_limit_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A share group has given up records at its delivery limit: the log of {{ $labels.instance }} names them"
+
       - alert: OttlaTransactionIsOld
         expr: ottla_transactions_oldest_age_seconds > 600
         labels: {severity: warning}

@@ -1,4 +1,4 @@
-"""`ottla cluster configs` and `ottla topics configs`: show and change settings at runtime."""
+"""`ottla cluster configs`, `ottla topics configs` and `ottla groups configs`: show and change settings at runtime."""
 
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any

@@ -1,4 +1,4 @@
-"""`ottla groups`: shows consumer groups and their lag, and changes their committed offsets."""
+"""`ottla groups`: shows consumer groups and share groups with their lag, and changes their offsets and settings."""
 
 import asyncio
 import time
@@ -9,9 +9,10 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import Group, group_names
+from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.terminal import as_line, echo
 
-app = typer.Typer(no_args_is_help=True, help="Show consumer groups, and change their offsets.")
+app = typer.Typer(no_args_is_help=True, help="Show consumer and share groups, and change their offsets.")
 
 Groups = Annotated[
     list[str] | None, typer.Argument(metavar="[GROUP]...", help="Or use --all-groups.", autocompletion=group_names)
@@ -19,7 +20,8 @@ Groups = Annotated[
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All groups.")]
 STABLE = "Stable"
 STATES = (*("Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"), *("Stable", "Dead"))
-TYPES = ("classic", "consumer")
+CONSUMER_TYPES = ("classic", "consumer")
+TYPES = (*CONSUMER_TYPES, "share")
 
 
 @app.command(name="list")
@@ -28,7 +30,7 @@ def list_(
         str, typer.Option(metavar="STATE[,STATE]", help="Only groups in these states, such as stable,empty.")
     ] = "",
     type_: Annotated[
-        str, typer.Option("--type", metavar="TYPE[,TYPE]", help="Only groups of these types: classic, consumer.")
+        str, typer.Option("--type", metavar="TYPE[,TYPE]", help="Only groups of these types: classic, consumer, share.")
     ] = "",
     verbose: Annotated[bool, typer.Option(help="Also show type, state, protocol and waiting retries.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
@@ -47,7 +49,10 @@ def list_(
     async def work() -> list[Any]:
         async with Admin(bootstrap) as admin:
             groups = await admin.groups(states, types)
-            return [(listed, await _retries(admin, listed.group_id) if detailed else 0) for listed in groups]
+            return [
+                (listed, await _retries(admin, listed.group_id) if detailed and listed.type in CONSUMER_TYPES else 0)
+                for listed in groups
+            ]
 
     listings = common.ask(work())
     if json:
@@ -185,6 +190,8 @@ def delete_offsets(
 ) -> None:
     """Delete a group's offsets in topics that no member reads.
 
+    A share group must have no members, and loses its offsets in whole topics only.
+
     Example: ottla groups delete-offsets billing --topic orders:0,1
     """
     from ottla.client.admin import Admin
@@ -207,6 +214,24 @@ def delete_offsets(
             return [(f"{where.topic}-{where.partition}", str(refusal or "")) for where, refusal in outcome.items()]
 
     common.report_each(common.ask(work()), "deleted", json=json)
+
+
+@app.command()
+def configs(
+    group: Group,
+    set_: Set = None,
+    unset: Unset = None,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Show all settings of a group with their values and sources, or change some. The group need not exist yet.
+
+    Example: ottla groups configs workers --set share.auto.offset.reset=earliest
+    """
+    from ottla.v1 import admin_pb2
+
+    resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_GROUP, name=group)
+    show_or_change(resource, {"group": group}, f"group {group}", set_ or (), unset or (), bootstrap, json=json)
 
 
 def require_groups(group: Sequence[str] | None, all_groups: bool) -> None:

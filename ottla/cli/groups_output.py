@@ -1,6 +1,5 @@
 """Prints the output of `ottla groups describe`, with the columns of kafka-consumer-groups."""
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
@@ -15,6 +14,8 @@ def print_group(facts: GroupFacts, why: list[str], part: str, *, verbose: bool) 
         _members(facts, verbose=verbose)
     elif part == "state":
         _state(facts)
+    elif facts.is_share:
+        _start_offsets(facts, verbose=verbose)
     else:
         _offsets(facts, verbose=verbose)
     for sentence in why:
@@ -64,6 +65,22 @@ def _offsets(facts: GroupFacts, *, verbose: bool) -> None:
                     else ()
                 ),
                 *_reader(partition.member),
+            )
+            for partition in facts.partitions
+        ],
+    )
+
+
+def _start_offsets(facts: GroupFacts, *, verbose: bool) -> None:
+    more, member_counts = ["LOG-START-OFFSET", "LEADER"] if verbose else [], facts.member_counts
+    _columns(
+        ["GROUP", "TYPE", "TOPIC", "PARTITION", "START-OFFSET", "LOG-END-OFFSET", "LAG", *more, "#MEMBERS"],
+        [
+            (
+                *(facts.group_id, facts.kind, *partition.where),
+                *(_known(partition.committed), _known(partition.end), partition.lag),
+                *((_known(partition.start), _known(partition.leader)) if verbose else ()),
+                member_counts[partition.where],
             )
             for partition in facts.partitions
         ],
@@ -126,7 +143,6 @@ def _known(number: int) -> int | None:
 
 def as_json(facts: GroupFacts, why: list[str]) -> dict[str, Any]:
     """Return all data about a group."""
-    read = Counter(partition.member.member_id for partition in facts.partitions if partition.member is not None)
     return {
         "group": facts.group_id,
         "state": facts.state,
@@ -146,7 +162,7 @@ def as_json(facts: GroupFacts, why: list[str]) -> dict[str, Any]:
                 "group_instance_id": member.instance_id or None,
                 "client_id": member.client_id,
                 "host": member.host,
-                "partitions": read[member.member_id],
+                "partitions": len(member.partitions),
                 "protocol": member.protocol,
                 "epoch": _known(member.epoch),
                 "assignment": _names(member.partitions),

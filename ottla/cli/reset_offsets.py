@@ -63,6 +63,8 @@ def reset_offsets(
 ) -> None:
     """Change the committed offsets of groups without active members.
 
+    A share group gets new start offsets, and forgets which later records were acknowledged.
+
     Example: ottla groups reset-offsets billing --topic orders --to-datetime 2026-11-01T00:00:00 --execute
     """
     from ottla.client.offset_reset import exported

@@ -1,4 +1,4 @@
-"""Administration of consumer groups."""
+"""Administration of consumer groups and share groups."""
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
@@ -32,7 +32,7 @@ class GroupAdmin:
         """Return the node that coordinates a group.
 
         Args:
-            group_id: The id of the consumer group.
+            group_id: The id of the group.
         """
         request = pb.FindCoordinatorRequest(group_ids=[group_id])
         loop = asyncio.get_running_loop()
@@ -117,7 +117,7 @@ class GroupAdmin:
         """Return a group's state, assignor and members.
 
         Args:
-            group_id: The id of the consumer group.
+            group_id: The id of the group.
 
         Raises:
             BrokerError: With GROUP_ID_NOT_FOUND, the group does not exist.
@@ -134,7 +134,7 @@ class GroupAdmin:
         """Delete a group without members, with its offsets.
 
         Args:
-            group_id: The id of the consumer group.
+            group_id: The id of the group.
         """
         request = pb.DeleteGroupsRequest(group_ids=[group_id])
         await self._link(group_id).call(
@@ -148,30 +148,34 @@ class GroupAdmin:
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """Return a group's committed offsets, None for partitions without one.
 
+        For a share group, return its start offsets, and None also where one is unavailable at the moment.
+
         Args:
-            group_id: The id of the consumer group.
+            group_id: The id of the group.
             partitions: The partitions; by default all that have an offset.
         """
-        offsets = GroupOffsets(self._link(group_id), group_id)
+        offsets = GroupOffsets(self._link(group_id), group_id, allow_share_group=True)
         return await offsets.committed(partitions, MAX_WAIT_S)
 
     async def alter_group_offsets(
         self, group_id: str, offsets: Mapping[tuple[str, int], int | OffsetAndMetadata]
     ) -> None:
-        """Commit offsets for a group without members.
+        """Commit offsets for a group without members, or reset the start offsets of such a share group.
 
         Args:
-            group_id: The id of the consumer group.
+            group_id: The id of the group.
             offsets: The next offset to read, by (topic, partition).
 
         Raises:
-            BrokerError: With UNKNOWN_MEMBER_ID, the group has members.
+            BrokerError: With UNKNOWN_MEMBER_ID or NON_EMPTY_GROUP, the group has members.
         """
         to_commit = {
             TopicPartition(*where): offset if isinstance(offset, OffsetAndMetadata) else OffsetAndMetadata(offset)
             for where, offset in offsets.items()
         }
-        await GroupOffsets(self._link(group_id), group_id).commit(to_commit, CommitAs(), MAX_WAIT_S)
+        await GroupOffsets(self._link(group_id), group_id, allow_share_group=True).commit(
+            to_commit, CommitAs(), MAX_WAIT_S
+        )
 
     async def delete_group_offsets(
         self, group_id: str, partitions: Sequence[tuple[str, int]]
@@ -179,8 +183,8 @@ class GroupAdmin:
         """Delete committed offsets. Each deletion succeeds or fails independently.
 
         Args:
-            group_id: The id of the consumer group.
-            partitions: Pairs of a topic and a partition number.
+            group_id: The id of the group.
+            partitions: Pairs of a topic and a partition number. For a share group, name whole topics.
 
         Returns:
             The error of each partition, or None. It is GROUP_SUBSCRIBED_TO_TOPIC while a member reads the partition.
@@ -198,7 +202,7 @@ class GroupAdmin:
         """Remove members from a group.
 
         Args:
-            group_id: The id of the consumer group.
+            group_id: The id of the group.
             members: The members; static ones by their instance id.
 
         Raises:

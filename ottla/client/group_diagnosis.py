@@ -37,6 +37,15 @@ def findings(group: GroupFacts, earlier: GroupFacts | None) -> list[str]:
         lambda: _idle_members(group),
         lambda: _at_the_end(group),
     ]
+    if group.is_share:
+        rules = [
+            lambda: _no_members(group),
+            lambda: _open_transactions(group),
+            lambda: _leaderless(group),
+            lambda: _share_partitions(group),
+            lambda: progress_findings(group, earlier),
+            lambda: _at_the_end(group),
+        ]
     return [sentence for rule in rules for sentence in rule()]
 
 
@@ -44,12 +53,12 @@ def _no_members(group: GroupFacts) -> Iterable[str]:
     if group.members or group.state not in ("Empty", "Dead"):
         return
     since = _state_age(group)
-    if not any(partition.committed >= 0 for partition in group.partitions):
+    if not group.is_share and not any(partition.committed >= 0 for partition in group.partitions):
         yield f"The group has no members{since} and no committed offsets."
     elif group.lag:
         yield (
-            f"The group has no members{since}, and its lag is {_records(group.lag)}. Start a consumer with "
-            f"group id {group.group_id}."
+            f"The group has no members{since}, and its lag is {_records(group.lag)}. Start a "
+            f"{'share consumer' if group.is_share else 'consumer'} with group id {group.group_id}."
         )
     elif group.known_lag is None:
         yield f"The group has no members{since}, and its lag is unknown."
@@ -210,6 +219,18 @@ def _unread(group: GroupFacts) -> Iterable[str]:
         )
 
 
+def _share_partitions(group: GroupFacts) -> Iterable[str]:
+    if unknown := [partition for partition in group.partitions if partition.committed < 0 <= partition.leader]:
+        yield (
+            f"The start offset of {_named(unknown)} is unavailable. If a reset or deletion has failed, repeat it; "
+            "otherwise see `ottla cluster check`."
+        )
+    member_counts = group.member_counts
+    unread = [partition for partition in group.partitions if partition.lag and not member_counts[partition.where]]
+    if unread and group.members:
+        yield f"No member reads {_named(unread)}, where the lag is {sum(partition.lag or 0 for partition in unread)}."
+
+
 def _never_committed(group: GroupFacts) -> Iterable[str]:
     if group.state != "Stable":
         return
@@ -263,27 +284,33 @@ def _rates(group: GroupFacts, earlier: GroupFacts, *, is_explained: bool) -> Ite
         for partition in group.partitions
         if partition.where in before and partition.lag is not None and before[partition.where].lag is not None
     ]
-    read = sum(max(new.committed - old.committed, 0) for old, new in pairs)
+    read = sum(max(new.committed + new.complete_count - old.committed - old.complete_count, 0) for old, new in pairs)
     arrived = sum(max(new.end - old.end, 0) for old, new in pairs)
+    completed = "acknowledged" if group.is_share else "committed"
     if read == 0:
         if pairs and not is_explained:
             yield _unmoved(group, seconds, arrived / seconds)
     elif arrived > read:
+        limit = "" if group.is_share else f" up to the number of partitions ({len(group.partitions)})"
         yield (
             f"The lag of {_records(group.lag)} grows: {arrived / seconds:.0f} records per second arrive, "
-            f"{read / seconds:.0f} are committed. You can add members up to the number of "
-            f"partitions ({len(group.partitions)})."
+            f"{read / seconds:.0f} are {completed}. You can add members{limit}."
         )
     elif read > arrived:
         left_s = group.lag / ((read - arrived) / seconds)
         yield (
             f"The group is catching up: the lag is {_records(group.lag)}, {read / seconds:.0f} per second are "
-            f"committed, {arrived / seconds:.0f} arrive; about {_span(int(left_s * 1000))} left."
+            f"{completed}, {arrived / seconds:.0f} arrive; about {_span(int(left_s * 1000))} left."
         )
 
 
 def _unmoved(group: GroupFacts, seconds: float, arrived: float) -> str:
     """Explain why nothing was committed between two measurements."""
+    if group.is_share:
+        return (
+            f"{_waits(group)}, and none was acknowledged within {seconds:.0f} s: the members are processing their "
+            "records, release them, or do not poll. A record is delivered again when its lock expires."
+        )
     observation = f"{_waits(group)}, {arrived:.0f} per second arrive, and nothing was committed within {seconds:.0f} s"
     why = "processing their records, paused, or do not commit"
     if seconds > COMMITS_EVERY_S:

@@ -1,9 +1,13 @@
 """The state of a group: its members, offsets and partitions. Pure."""
 
+from collections import Counter
 from typing import NamedTuple
 
 from ottla.client.records import TopicPartition
 from ottla.retries.core.retry_summary import RetrySummary, total
+
+SHARE = "share"
+"""The type name of share groups."""
 
 
 class MemberFacts(NamedTuple):
@@ -16,7 +20,7 @@ class MemberFacts(NamedTuple):
     host: str
     partitions: tuple[TopicPartition, ...]
     protocol: str = "classic"
-    """Either "classic" or "consumer"."""
+    """One of "classic", "consumer" and "share"."""
     epoch: int = -1
     """The member epoch in a KIP-848 group, otherwise -1."""
     target: tuple[TopicPartition, ...] | None = None
@@ -40,6 +44,7 @@ class PartitionFacts(NamedTuple):
 
     where: TopicPartition
     committed: int
+    """In a share group, the start offset."""
     committed_ms: int
     """The time of the commit, since the epoch."""
     start: int
@@ -49,19 +54,22 @@ class PartitionFacts(NamedTuple):
     exists: bool = True
     """False if the topic was deleted."""
     member: MemberFacts | None = None
+    """None in a share group, where several members read a partition."""
     leader_epoch: int = -1
     retries: RetrySummary = RetrySummary()
     next_record: int = -1
     """The offset after the markers and aborted records that follow `committed`."""
     waits_for: TransactionFacts | None = None
     """The transaction that begins at `next_record`, or that has the group's next offset."""
+    complete_count: int = 0
+    """The records after the start offset that a share group never delivers again."""
 
     @property
     def lag(self) -> int | None:
         """Return the records between the committed offset and the end, or None if one of them is unknown."""
         if self.committed < 0 or self.end < 0:
             return None
-        return 0 if self.next_record >= self.end else max(self.end - self.committed, 0)
+        return 0 if self.next_record >= self.end else max(self.end - self.committed - self.complete_count, 0)
 
 
 class GroupFacts(NamedTuple):
@@ -87,6 +95,16 @@ class GroupFacts(NamedTuple):
     def is_consumer(self) -> bool:
         """Return whether it is a KIP-848 group."""
         return self.kind == "consumer"
+
+    @property
+    def is_share(self) -> bool:
+        """Return whether it is a share group."""
+        return self.kind == SHARE
+
+    @property
+    def member_counts(self) -> Counter[TopicPartition]:
+        """Return how many members read each partition."""
+        return Counter(partition for member in self.members for partition in member.partitions)
 
     @property
     def retries(self) -> RetrySummary:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from ottla.client.coordinator_link import CoordinatorLink, refused
+from ottla.client.coordinator_link import ATTEMPT_TIMEOUT_S, CoordinatorLink, refused
 from ottla.client.errors import BrokerError
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.v1 import common_pb2
@@ -12,6 +12,8 @@ from ottla.v1 import groups_pb2 as pb
 
 COMMIT_ATTEMPT_S = 6.0
 """Slightly longer than a broker waits for its replicas."""
+START_OFFSETS_ATTEMPT_S = 12.0
+"""Slightly longer than the coordinator of a share group waits for the leaders of its partitions."""
 
 
 class CommitAs(NamedTuple):
@@ -24,9 +26,10 @@ class CommitAs(NamedTuple):
 
 
 class GroupOffsets:
-    """Sends one commit at a time, so that none overtakes another."""
+    """Sends one commit at a time, so that none overtakes another. A consumer must not set `allow_share_group`."""
 
-    def __init__(self, link: CoordinatorLink, group_id: str) -> None:
+    def __init__(self, link: CoordinatorLink, group_id: str, *, allow_share_group: bool = False) -> None:
+        self._allow_share_group = allow_share_group
         self._link = link
         self._group_id = group_id
         self._commit_lock = asyncio.Lock()
@@ -68,6 +71,7 @@ class GroupOffsets:
             member_id=who.member_id,
             group_instance_id=who.instance_id,
             producer=producer,
+            allow_share_group=self._allow_share_group,
             offsets=[
                 pb.OffsetToCommit(
                     topic=where.topic,
@@ -101,16 +105,20 @@ class GroupOffsets:
             group_id=self._group_id,
             all=partitions is None,
             require_stable=require_stable,
+            allow_share_group=self._allow_share_group,
             partitions=[
                 common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions or ()
             ],
         )
         reply = await self._link.call(
-            lambda stub, timeout: stub.FetchOffsets(request, timeout=timeout), refused, max_wait_s=max_wait_s
+            lambda stub, timeout: stub.FetchOffsets(request, timeout=timeout),
+            refused,
+            timeout_s=START_OFFSETS_ATTEMPT_S if self._allow_share_group else ATTEMPT_TIMEOUT_S,
+            max_wait_s=max_wait_s,
         )
         return {
             TopicPartition(offset.topic, offset.partition): OffsetAndMetadata(
-                offset.offset, offset.metadata, offset.leader_epoch, offset.commit_timestamp_ms
+                offset.offset, offset.metadata, offset.leader_epoch, offset.commit_timestamp_ms, offset.complete_count
             )
             if offset.offset >= 0
             else None

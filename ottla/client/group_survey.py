@@ -7,7 +7,7 @@ import grpc.aio
 from ottla.client.admin import Admin
 from ottla.client.consumer_protocol import decode_assignment, read_partitions
 from ottla.client.errors import BrokerError
-from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts, TransactionFacts
+from ottla.client.group_facts import SHARE, GroupFacts, MemberFacts, PartitionFacts, TransactionFacts
 from ottla.client.offsets import OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
@@ -32,6 +32,7 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
     readers = {where: member for member in members for where in member.partitions}
     group_partitions = sorted({*committed, *readers})
     coordinator = await admin.coordinator(group_id)
+    positions = await partitions(admin, group_partitions, committed, {} if described.type == SHARE else readers)
     return GroupFacts(
         group_id=group_id,
         state=described.state,
@@ -39,9 +40,7 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
         assignor=described.protocol_name,
         coordinator=coordinator,
         members=members,
-        partitions=await _with_transactions(
-            admin, group_id, coordinator, await partitions(admin, group_partitions, committed, readers)
-        ),
+        partitions=await _with_transactions(admin, group_id, coordinator, positions),
         since_ms=described.state_since_ms,
         now_ms=now_ms,
         epoch=described.group_epoch if described.type == KIP_848 else -1,
@@ -79,6 +78,7 @@ async def partitions(
                 member=readers.get(where),
                 leader_epoch=-1 if position is None else position.leader_epoch,
                 retries=retry_summary.read("" if position is None else position.metadata),
+                complete_count=0 if position is None else position.complete_count,
             )
         )
     return tuple(facts)
@@ -139,6 +139,8 @@ async def _topics(admin: Admin, names: Collection[str]) -> list[admin_pb2.Topic]
 def _member(group: groups_pb2.DescribedGroup, member: groups_pb2.DescribedMember) -> MemberFacts:
     assigned = read_partitions(group.protocol_type, member.assignment)
     facts = MemberFacts(member.member_id, member.group_instance_id, member.client_id, member.host, assigned)
+    if group.type == SHARE:
+        return facts._replace(protocol=SHARE, partitions=decode_assignment(member.assignment))
     if group.type != KIP_848:
         return facts
     return facts._replace(

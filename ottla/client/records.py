@@ -50,6 +50,8 @@ class OffsetAndMetadata(NamedTuple):
     """It is -1 if unknown."""
     commit_timestamp_ms: int = -1
     """It is -1 if not reported."""
+    complete_count: int = 0
+    """In a share group, `offset` is the start offset, and this many records after it are never delivered again."""
 
 
 Positions = Mapping[tuple[str, int], int | OffsetAndMetadata] | Mapping[TopicPartition, int | OffsetAndMetadata]

@@ -433,6 +433,7 @@ class CommitOffsetsRequest(_message.Message):
     GROUP_INSTANCE_ID_FIELD_NUMBER: _builtins.int
     OFFSETS_FIELD_NUMBER: _builtins.int
     PRODUCER_FIELD_NUMBER: _builtins.int
+    ALLOW_SHARE_GROUP_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     member_epoch: _builtins.int
     """The member's epoch. Absent if the group has no members and is used only to store offsets. After STALE_MEMBER_EPOCH,
@@ -440,6 +441,10 @@ class CommitOffsetsRequest(_message.Message):
     """
     member_id: _builtins.str
     group_instance_id: _builtins.str
+    allow_share_group: _builtins.bool
+    """If the group is a share group, reset its start offsets instead of failing with GROUP_ID_NOT_FOUND. It must have no
+    members, and it forgets its acknowledgements in these partitions. Ignored in the commit of a member or producer.
+    """
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetToCommit]: ...
     @_builtins.property
@@ -455,10 +460,11 @@ class CommitOffsetsRequest(_message.Message):
         group_instance_id: _builtins.str | None = ...,
         offsets: _abc.Iterable[Global___OffsetToCommit] | None = ...,
         producer: _common_pb2.TransactionalProducer | None = ...,
+        allow_share_group: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch", "producer", b"producer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets", "producer", b"producer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "allow_share_group", b"allow_share_group", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets", "producer", b"producer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__group_instance_id: _TypeAlias = _typing.Literal["group_instance_id"]  # noqa: Y015
     _WhichOneofArgType__group_instance_id: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id"]  # noqa: Y015
@@ -525,11 +531,14 @@ class FetchOffsetsRequest(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ALL_FIELD_NUMBER: _builtins.int
     REQUIRE_STABLE_FIELD_NUMBER: _builtins.int
+    ALLOW_SHARE_GROUP_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     all: _builtins.bool
     """Return all offsets of the group."""
     require_stable: _builtins.bool
     """Fail with UNSTABLE_OFFSET_COMMIT while an open transaction has one of these offsets. Consumers set it and retry."""
+    allow_share_group: _builtins.bool
+    """If the group is a share group, return its start offsets instead of failing with GROUP_ID_NOT_FOUND."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.TopicPartition]:
         """Ignored when `all` is set."""
@@ -541,10 +550,11 @@ class FetchOffsetsRequest(_message.Message):
         partitions: _abc.Iterable[_common_pb2.TopicPartition] | None = ...,
         all: _builtins.bool = ...,
         require_stable: _builtins.bool = ...,
+        allow_share_group: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all", b"all", "group_id", b"group_id", "partitions", b"partitions", "require_stable", b"require_stable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all", b"all", "allow_share_group", b"allow_share_group", "group_id", b"group_id", "partitions", b"partitions", "require_stable", b"require_stable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -560,15 +570,18 @@ class CommittedOffset(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     METADATA_FIELD_NUMBER: _builtins.int
     COMMIT_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
+    COMPLETE_COUNT_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     offset: _builtins.int
-    """-1 if none was committed."""
+    """-1 if none was committed. In a share group, also -1 while the start offset is unavailable."""
     leader_epoch: _builtins.int
     """-1 if unknown."""
     metadata: _builtins.str
     commit_timestamp_ms: _builtins.int
     """The time of the commit in milliseconds since the Unix epoch; -1 if none was committed."""
+    complete_count: _builtins.int
+    """In a share group: how many records after `offset` are never delivered again. They are not part of the lag."""
     def __init__(
         self,
         *,
@@ -578,10 +591,11 @@ class CommittedOffset(_message.Message):
         leader_epoch: _builtins.int = ...,
         metadata: _builtins.str = ...,
         commit_timestamp_ms: _builtins.int = ...,
+        complete_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_timestamp_ms", b"commit_timestamp_ms", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "offset", b"offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_timestamp_ms", b"commit_timestamp_ms", "complete_count", b"complete_count", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "offset", b"offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -722,10 +736,10 @@ class ListedGroup(_message.Message):
     protocol_type: _builtins.str
     state: _builtins.str
     """Kafka's name of the state. Type "classic": Empty, PreparingRebalance, CompletingRebalance, Stable, Dead. Type
-    "consumer": Empty, Assigning, Reconciling, Stable, Dead.
+    "consumer": Empty, Assigning, Reconciling, Stable, Dead. Type "share": Empty, Stable.
     """
     type: _builtins.str
-    """"classic" or "consumer"."""
+    """"classic", "consumer" or "share"."""
     def __init__(
         self,
         *,
@@ -810,9 +824,11 @@ class DescribedMember(_message.Message):
     """In a classic group, set only while the group is stable."""
     assignment: _builtins.bytes
     type: _builtins.str
-    """The member's group protocol, "classic" or "consumer". Groups of type "consumer" may have both kinds of members."""
+    """The member's group protocol: "classic", "consumer" or "share". Groups of type "consumer" may mix the first two."""
     member_epoch: _builtins.int
-    """The following fields are set in groups of type "consumer". target_assignment is encoded like `assignment`."""
+    """The following fields are set in groups of type "consumer" and "share". target_assignment is encoded like
+    `assignment`, and is empty in share groups.
+    """
     target_assignment: _builtins.bytes
     subscribed_regex: _builtins.str
     rack_id: _builtins.str

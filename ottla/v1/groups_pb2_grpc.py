@@ -30,6 +30,9 @@ class GroupServiceStub(object):
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
     NOT_COORDINATOR.
+
+    Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
+    resets and deletes their start offsets.
     """
 
     def __init__(self, channel):
@@ -95,6 +98,9 @@ class GroupServiceServicer(object):
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
     NOT_COORDINATOR.
+
+    Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
+    resets and deletes their start offsets.
     """
 
     def FindCoordinator(self, request, context):
@@ -123,7 +129,7 @@ class GroupServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def LeaveGroup(self, request, context):
-        """Remove members. They may use any group protocol.
+        """Remove members of a consumer group. They may use any group protocol.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -143,7 +149,8 @@ class GroupServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeleteOffsets(self, request, context):
-        """Delete the offsets of topics that no member subscribes to.
+        """Delete the offsets of topics that no member subscribes to. A share group must have no members, and the request must
+        name all partitions that it has in a topic.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -234,6 +241,9 @@ class GroupService(object):
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
     NOT_COORDINATOR.
+
+    Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
+    resets and deletes their start offsets.
     """
 
     @staticmethod

@@ -31,6 +31,9 @@ class GroupServiceStub:
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
     NOT_COORDINATOR.
+
+    Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
+    resets and deletes their start offsets.
     """
 
     @_typing.overload
@@ -50,12 +53,14 @@ class GroupServiceStub:
     overdue, instead of after the session timeout. NOT_COORDINATOR ends the call; open it at the new coordinator.
     """
     LeaveGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.LeaveGroupRequest, _groups_pb2.LeaveGroupResponse]
-    """Remove members. They may use any group protocol."""
+    """Remove members of a consumer group. They may use any group protocol."""
     CommitOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.CommitOffsetsRequest, _groups_pb2.CommitOffsetsResponse]
     """Commit offsets. The response is sent when all in-sync replicas have persisted them."""
     FetchOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.FetchOffsetsRequest, _groups_pb2.FetchOffsetsResponse]
     DeleteOffsets: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteOffsetsRequest, _groups_pb2.DeleteOffsetsResponse]
-    """Delete the offsets of topics that no member subscribes to."""
+    """Delete the offsets of topics that no member subscribes to. A share group must have no members, and the request must
+    name all partitions that it has in a topic.
+    """
     ListGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]
     DescribeGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]
     DeleteGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]
@@ -67,6 +72,9 @@ class GroupServiceAsyncStub(GroupServiceStub):
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
     NOT_COORDINATOR.
+
+    Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
+    resets and deletes their start offsets.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -83,12 +91,14 @@ class GroupServiceAsyncStub(GroupServiceStub):
     overdue, instead of after the session timeout. NOT_COORDINATOR ends the call; open it at the new coordinator.
     """
     LeaveGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.LeaveGroupRequest, _groups_pb2.LeaveGroupResponse]  # type: ignore[assignment]
-    """Remove members. They may use any group protocol."""
+    """Remove members of a consumer group. They may use any group protocol."""
     CommitOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.CommitOffsetsRequest, _groups_pb2.CommitOffsetsResponse]  # type: ignore[assignment]
     """Commit offsets. The response is sent when all in-sync replicas have persisted them."""
     FetchOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.FetchOffsetsRequest, _groups_pb2.FetchOffsetsResponse]  # type: ignore[assignment]
     DeleteOffsets: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteOffsetsRequest, _groups_pb2.DeleteOffsetsResponse]  # type: ignore[assignment]
-    """Delete the offsets of topics that no member subscribes to."""
+    """Delete the offsets of topics that no member subscribes to. A share group must have no members, and the request must
+    name all partitions that it has in a topic.
+    """
     ListGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]  # type: ignore[assignment]
     DescribeGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]  # type: ignore[assignment]
     DeleteGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]  # type: ignore[assignment]
@@ -99,6 +109,9 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Send everything else to the group's coordinator; other nodes answer
     NOT_COORDINATOR.
+
+    Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
+    resets and deletes their start offsets.
     """
 
     @_abc_1.abstractmethod
@@ -137,7 +150,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.LeaveGroupRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.LeaveGroupResponse, _abc.Awaitable[_groups_pb2.LeaveGroupResponse]]:
-        """Remove members. They may use any group protocol."""
+        """Remove members of a consumer group. They may use any group protocol."""
 
     @_abc_1.abstractmethod
     def CommitOffsets(
@@ -160,7 +173,9 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.DeleteOffsetsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteOffsetsResponse, _abc.Awaitable[_groups_pb2.DeleteOffsetsResponse]]:
-        """Delete the offsets of topics that no member subscribes to."""
+        """Delete the offsets of topics that no member subscribes to. A share group must have no members, and the request must
+        name all partitions that it has in a topic.
+        """
 
     @_abc_1.abstractmethod
     def ListGroups(

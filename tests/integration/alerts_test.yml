@@ -23,13 +23,14 @@ tests:
       - {series: 'ottla_backup_interval_seconds{instance="a"}', values: "300x30"}
       - {series: 'ottla_object_store_failed_requests_total{instance="a"}', values: "0x22 3x8"}
       - {series: 'ottla_object_store_job_errors_total{instance="a"}', values: "3x30"}
-      - {series: 'ottla_remote_losses{instance="a"}', values: "0x26 1x4"}
+      - {series: 'ottla_remote_losses{instance="a"}', values: "0x22 1x3 0x3"}
       - {series: 'ottla_disk_free_bytes{instance="a"}', values: "50x30"}
       - {series: 'ottla_disk_size_bytes{instance="a"}', values: "100x30"}
       - {series: 'ottla_clock_offset_seconds{instance="a"}', values: "0x30"}
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "0x30"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x10 0x20"}
+      - {series: 'ottla_share_over_delivery_limit_total{instance="a"}', values: "3x30"}
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "300x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "0x30"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x30"}
@@ -40,6 +41,7 @@ tests:
       - {series: 'ottla_metrics_dropped_series{instance="a"}', values: "0x30"}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 29m, exp_samples: [{labels: "{}", value: 0}]}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 26m, exp_samples: []}
 
   - interval: 1m
     name: everything at once
@@ -65,6 +67,7 @@ tests:
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "0+60x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "1x30"}
       - {series: 'ottla_transactions_refused_total{instance="a"}', values: "0+1x30"}
+      - {series: 'ottla_share_over_delivery_limit_total{instance="a"}', values: "0x20 1x10"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x20 4x10"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.5"}', values: "0x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="1"}', values: "0+60x30"}
@@ -99,6 +102,7 @@ tests:
           - {labels: '{alertname="OttlaBrokerIsDegraded"}', value: 1}
           - {labels: '{alertname="OttlaClockIsWrong"}', value: 1}
           - {labels: '{alertname="OttlaGroupIsBehind"}', value: 1}
+          - {labels: '{alertname="OttlaDeliveryLimitReached"}', value: 1}
           - {labels: '{alertname="OttlaHandlersFail"}', value: 1}
           - {labels: '{alertname="OttlaRetriesWait"}', value: 1}
           - {labels: '{alertname="OttlaTransactionIsOld"}', value: 1}

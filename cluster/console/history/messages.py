@@ -5,7 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from ottla.cluster.console.history.series import SeriesKey
-from ottla.cluster.metrics.reports import GroupState
+from ottla.cluster.metrics.reports import GroupState, SharePositions
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
 
@@ -96,6 +96,7 @@ class NodeState(Struct, frozen=True):
     followers: list[FollowerLag] = []
     group_partitions: int = 0
     """The number of partitions of `__consumer_offsets` whose groups it has loaded."""
+    share_positions: SharePositions = {}
 
 
 class ClientConnections(Struct):

@@ -83,6 +83,7 @@ class NodeSampler:
                 self.store.add_sample(SeriesKey("error", code.name), [count])
             await self._sample_topics()
             await self._sample_groups()
+            await self._sample_share_groups()
             self.store.end_round()
 
     def sample_at(self, key: SeriesKey, at_s: int) -> list[float]:
@@ -142,6 +143,18 @@ class NodeSampler:
             async for topic, row in in_slices(rows.items()):
                 if row:
                     self.store.add_sample(SeriesKey("offsets", topic, group), row)
+
+    async def _sample_share_groups(self) -> None:
+        rows: dict[SeriesKey, list[float]] = {}
+        async for group, position in self._node.reporter.share_positions():
+            if len(group) <= GROUP_NAME_MAX:
+                key = SeriesKey("offsets", position.topic, group)
+                row = rows.get(key) or rows.setdefault(key, self._unknown(position.topic))
+                if position.partition < len(row):
+                    row[position.partition] = position.progress
+        async for key, row in in_slices(rows.items()):
+            if row:
+                self.store.add_sample(key, row)
 
     def _unknown(self, topic: str) -> list[float]:
         topic_image = self._node.metadata.image.topic(topic)

@@ -62,7 +62,7 @@ class StateReporter:
         dead_letters = await self._count_dead_letters(by_topic)
         # Offsets first: a lag is then too large by the records of a moment, and never negative.
         loaded = sum(shard.is_loaded for shard in self._node.coordinators.shards())
-        groups, left_out = await self._node.reporter.collect_groups(
+        groups, left_out, share_positions = await self._node.reporter.collect_groups(
             lambda topic, group: self._sampler.sample_at(SeriesKey("offsets", topic, group), before_s)
         )
         followers: dict[int, FollowerLag] = {}
@@ -85,6 +85,7 @@ class StateReporter:
             groups_left_out=left_out,
             followers=list(followers.values()),
             group_partitions=loaded,
+            share_positions=share_positions,
         )
 
     def _replica(self, partition: Partition, before: list[float], followers: dict[int, FollowerLag]) -> ReplicaState:

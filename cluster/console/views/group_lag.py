@@ -40,17 +40,19 @@ def position_lag(state: SurveyedCluster, position: PositionState) -> PositionLag
     if leader is None:
         return PositionLag(GroupPartitionLag(*where, position.committed_ms, None, None, None, stuck=False))
     record = state.next_records.get(CommittedPosition(*where)) or NextRecord(position.offset)
-    lag = leader.high_watermark - position.offset if record.offset < leader.high_watermark else 0
+    lag = position.lag(leader.log_start, leader.high_watermark) if record.offset < leader.high_watermark else 0
     written_ms = record.timestamp_ms if lag else state.at_ms
     lag_s = None if written_ms < 0 else round(max(state.at_ms - written_ms, 0) / 1000, 1)
-    is_unmoved = lag > 0 and position.offset == position.offset_before and record.offset < leader.high_watermark_before
+    is_unmoved = (
+        lag > 0 and position.progress == position.offset_before and record.offset < leader.high_watermark_before
+    )
     waits = is_unmoved and (record.is_open or position.is_pending)
     stuck = is_unmoved and not waits
     partition_lag = GroupPartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits)
     if min(position.offset_before, leader.high_watermark_before) < 0:
         return PositionLag(partition_lag)
     produced = leader.high_watermark - leader.high_watermark_before
-    return PositionLag(partition_lag, produced, position.offset - position.offset_before)
+    return PositionLag(partition_lag, produced, position.progress - position.offset_before)
 
 
 def lag_progress(lag: int, produced: int, consumed: int, passed_s: float) -> LagProgress:
@@ -103,4 +105,5 @@ def group_summary(
         dead_letters=dead_letters,
         unknown_lags=unknown,
         waits_for_transaction=any(partition.waits_for_transaction for partition in lags),
+        is_share=group.is_share,
     )

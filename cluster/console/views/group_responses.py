@@ -19,7 +19,8 @@ class GroupSummary(Struct, frozen=True):
     for a retry. is_outage: the handlers fail for many keys. dead_letters: those that wait for a decision.
     unknown_lags: the number of partitions whose lag is unknown, because the leader has not answered, or because the
     group has not committed there. `lag` is then a lower bound, or None instead of 0.
-    waits_for_transaction: like `stuck`, but the reason is an open transaction.
+    waits_for_transaction: like `stuck`, but the reason is an open transaction. is_share: it is a share group, and its
+    start offsets take the place of committed offsets.
     """
 
     group: str
@@ -39,6 +40,7 @@ class GroupSummary(Struct, frozen=True):
     dead_letters: int | None
     unknown_lags: int = 0
     waits_for_transaction: bool = False
+    is_share: bool = False
 
 
 class GroupList(Struct, frozen=True):

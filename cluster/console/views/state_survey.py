@@ -3,6 +3,8 @@
 import asyncio
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from ottla.cluster.console.history.messages import GetNodeState, NodeState, StateQuery, StateReply
 from ottla.cluster.console.history.node_observer import NodeObserver
 from ottla.cluster.console.history.series import STEPS_S
@@ -10,7 +12,7 @@ from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
-from ottla.cluster.metrics.reports import CommittedPosition
+from ottla.cluster.metrics.reports import CommittedPosition, join_share_positions
 from ottla.common.node_log import get_logger
 
 log = get_logger("console")
@@ -115,6 +117,9 @@ class StateSurvey:
         # A node that was paused may still report groups that have moved, so the newest answer comes last.
         answers = sorted(self._answers.items(), key=lambda item: item[1].at_s)
         groups = {group.group: (node_id, group) for node_id, answer in answers for group in answer.state.groups}
+        async for node_id, group in in_slices([entry for entry in groups.values() if entry[1].is_share], 10):
+            stored = await join_share_positions(group.group, (answer.state.share_positions for _, answer in answers))
+            groups[group.group] = node_id, replace(group, positions=list(stored.values()))
         behind = {}
         async for position in in_slices(position for _, group in groups.values() for position in group.positions):
             partition = state.image.partition(position.topic, position.partition)

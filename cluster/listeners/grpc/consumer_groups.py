@@ -3,8 +3,8 @@ for classic groups.
 """
 
 from collections.abc import Iterable, Iterator
+from uuid import UUID
 
-from ottla.cluster.groups.consumer.reconciliation import Assignment
 from ottla.cluster.groups.kind import CLASSIC, CONSUMER
 from ottla.cluster.groups.settings import ConsumerTimes
 from ottla.cluster.groups.views import ConsumerGroupView, ConsumerMemberView
@@ -92,17 +92,18 @@ def _member(view: ConsumerMemberView, image: MetadataImage) -> pb.DescribedMembe
         group_instance_id=member.instance_id,
         client_id=member.client_id,
         host=member.client_host,
-        assignment=_assignment(member.owned, image),
+        assignment=encoded_assignment(member.owned, image),
         type=CONSUMER if member.classic is None else CLASSIC,
         member_epoch=member.epoch,
-        target_assignment=_assignment(view.target, image),
+        target_assignment=encoded_assignment(view.target, image),
         subscribed_topics=member.topics,
         subscribed_regex=member.regex,
         rack_id=member.rack_id,
     )
 
 
-def _assignment(partitions: Assignment, image: MetadataImage) -> bytes:
+def encoded_assignment(partitions: Iterable[tuple[UUID, int]], image: MetadataImage) -> bytes:
+    """Return partitions in the encoding of Kafka's consumer protocol, without those of deleted topics."""
     topics: dict[str, list[int]] = {}
     for topic_id, number in sorted(partitions):
         topic = image.topics_by_id.get(topic_id)

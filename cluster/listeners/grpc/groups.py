@@ -1,4 +1,4 @@
-"""GroupService: consumer groups over gRPC. The Kafka listener uses the same group coordinators."""
+"""GroupService: groups over gRPC. The Kafka listener uses the same group coordinators."""
 
 import asyncio
 from collections.abc import Awaitable, Iterable
@@ -8,6 +8,7 @@ import grpc.aio
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
+from ottla.cluster.groups.errors import GroupIdNotFoundError
 from ottla.cluster.groups.kind import CLASSIC, GroupView
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
@@ -22,9 +23,16 @@ from ottla.cluster.listeners.grpc.consumer_groups import (
 )
 from ottla.cluster.listeners.grpc.errors import of_code, or_abort, to_proto
 from ottla.cluster.listeners.grpc.metadata import broker_address
+from ottla.cluster.listeners.grpc.share_groups import (
+    delete_start_offsets,
+    described_share_group,
+    fetch_start_offsets,
+    reset_start_offsets,
+)
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService, TransactionalCommit, check_stable
+from ottla.cluster.services.shares.groups import ShareGroupService
 from ottla.cluster.services.transactions.service import TransactionService
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
@@ -54,12 +62,14 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         self,
         listener: str,
         groups: GroupService,
+        shares: ShareGroupService,
         location: CoordinatorLocator,
         transactions: TransactionService,
         metadata: AdvertisedMetadata,
     ) -> None:
         self._listener = listener
         self._groups = groups
+        self._shares = shares
         self._location = location
         self._transactions = transactions
         self._metadata = metadata
@@ -132,6 +142,8 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             group_id=request.group_id, members=tuple(await map_in_pieces(request.members, _identity))
         )
         try:
+            if self._shares.is_share_group(request.group_id):
+                raise GroupIdNotFoundError(f"{request.group_id} is a share group: stop a member to remove it")
             kafka_response = await self._groups.leave(self._caller(context), kafka_request)
         except OttlaError as error:
             return pb.LeaveGroupResponse(error=to_proto(error))
@@ -145,6 +157,9 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         return await or_abort(self._commit(self._caller(context), request), context)
 
     async def _commit(self, caller: Caller, request: pb.CommitOffsetsRequest) -> pb.CommitOffsetsResponse:
+        is_reset = request.allow_share_group and not (request.HasField("member_epoch") or request.HasField("producer"))
+        if is_reset and (reset := await reset_start_offsets(self._shares, caller, request)) is not None:
+            return reset
         transactional = None
         if request.HasField("producer"):
             producer = request.producer
@@ -184,6 +199,8 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         partitions = None if request.all else await map_in_pieces(request.partitions, _partition)
         await self._groups.confirm_coordinators()
         try:
+            if request.allow_share_group and self._shares.is_share_group(request.group_id):
+                return await fetch_start_offsets(self._shares, self._caller(context), request.group_id, partitions)
             offsets = self._groups.positions(
                 self._caller(context), request.group_id, partitions, require_stable=request.require_stable
             )
@@ -194,10 +211,12 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
 
     async def DeleteOffsets(self, request: pb.DeleteOffsetsRequest, context: Context) -> pb.DeleteOffsetsResponse:
         """Delete committed offsets and return the outcome for each partition."""
+        caller, partitions = self._caller(context), await map_in_pieces(request.partitions, _partition)
         try:
-            outcome = await self._groups.delete_offsets(
-                self._caller(context), request.group_id, await map_in_pieces(request.partitions, _partition)
-            )
+            if self._shares.is_share_group(request.group_id):
+                outcome = await delete_start_offsets(self._shares, caller, request.group_id, partitions)
+            else:
+                outcome = await self._groups.delete_offsets(caller, request.group_id, partitions)
         except OttlaError as error:
             return pb.DeleteOffsetsResponse(error=to_proto(error))
         return pb.DeleteOffsetsResponse(offsets=await map_in_pieces(outcome.items(), _deleted))
@@ -227,14 +246,22 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         for group_id in request.group_ids:
             await yield_budget.pause()
             try:
-                group = self._groups.describe_any(self._caller(context), group_id)
-                if isinstance(group, ConsumerGroupView):
-                    response.groups.append(described_consumer(group, self._metadata.image))
-                else:
-                    response.groups.append(_described(group))
+                response.groups.append(await self._describe(self._caller(context), group_id))
             except OttlaError as error:
                 response.groups.add(group_id=group_id, error=to_proto(error))
         return response
+
+    async def _describe(self, caller: Caller, group_id: str) -> pb.DescribedGroup:
+        if self._shares.is_share_group(group_id):
+            return await described_share_group(
+                group_id, await self._shares.describe(caller, group_id), self._metadata.image
+            )
+        group = self._groups.describe_any(caller, group_id)
+        return (
+            described_consumer(group, self._metadata.image)
+            if isinstance(group, ConsumerGroupView)
+            else _described(group)
+        )
 
     async def DeleteGroups(self, request: pb.DeleteGroupsRequest, context: Context) -> pb.DeleteGroupsResponse:
         """Delete groups together with their offsets."""

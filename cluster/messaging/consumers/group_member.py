@@ -107,7 +107,9 @@ class HostedGroupMember:
                 try:
                     answer = await self._send_heartbeat(request)
                 except OttlaError as error:
-                    if error.code not in FENCED:
+                    # In the answer to a join, this code means that the id belongs to another type of group.
+                    is_other_type = request.member_epoch == JOINING and error.code is ErrorCode.GROUP_ID_NOT_FOUND
+                    if is_other_type or error.code not in FENCED:
                         on_refusal(error)
                         return
                     log.info("a consumer rejoins its group", member=self.member_id, reason=str(error))

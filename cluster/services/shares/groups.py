@@ -70,6 +70,19 @@ class ShareGroupService:
         group = self._coordinators.shard(group_id).require_loaded().share_groups(group_id).groups.get(group_id)
         return NO_GROUP if group is None else group.committed
 
+    def is_share_group(self, group_id: str) -> bool:
+        """Return whether the id belongs to a share group. The listener checks the caller's rights."""
+        return group_id in self._coordinators.shard(group_id).require_loaded().groups.share.groups
+
+    def partitions(self, group_id: str) -> list[OffsetPartition]:
+        """Return a group's partitions, including those whose reset or deletion has failed, without checking rights."""
+        return [
+            OffsetPartition(topic.name, number)
+            for topic_id, topic in self._committed(group_id).topics.items()
+            if topic_id in self._metadata.image.topics_by_id
+            for number in sorted(topic.initializing | topic.initialized)
+        ]
+
     async def describe(self, caller: Caller, group_id: str) -> ShareGroupState:
         """Return a group, if the caller may describe all topics of its members. Raises GroupIdNotFoundError."""
         await self._access.check_administrator(caller, "ShareGroupDescribe", group_id)

@@ -122,7 +122,8 @@ class SharePartitionLeader:
         stored = self._stored
         if self.partition.start_offset > stored.start_offset and (records := self.records()) is not None:
             stored = replace(stored, start_offset=records.start_offset, batches=records.state_batches())
-        return SharePartitionOffsets(stored.start_offset, self.leader_epoch, stored.lag(self.partition.high_watermark))
+        lag = stored.lag(self.partition.high_watermark)
+        return SharePartitionOffsets(stored.start_offset, self.leader_epoch, lag, stored.complete_count)
 
     def close(self, error: OttlaError) -> None:
         """Give up the locks and everything that is not stored. Waiting requests get the error."""

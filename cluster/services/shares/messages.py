@@ -26,11 +26,12 @@ class LoadSharePartition(Struct, frozen=True, array_like=True):
 
 
 class SharePartitionOffsets(Struct, frozen=True, array_like=True):
-    """The progress of a group in a partition. All fields are -1 if it has no state."""
+    """The progress of a group in a partition. It has the defaults if there is no state."""
 
     start_offset: int = -1
     leader_epoch: int = -1
     lag: int = -1
+    complete_count: int = 0
 
 
 class AskIntent(Struct, frozen=True, array_like=True):

@@ -7,7 +7,7 @@ from typing import Any
 
 import typer
 
-from ottla.cli.groups import STATES, TYPES
+from ottla.cli.groups import CONSUMER_TYPES, STATES
 from ottla.cli.kafka.options import IGNORED, one_of, perform, tool_parser
 from ottla.cli.terminal import as_line, echo, write_data
 
@@ -34,7 +34,7 @@ def kafka_consumer_groups(context: typer.Context) -> None:
     parser.add_argument("--by-duration", default="")
     parser.add_argument("--from-file", type=Path)
     args = parser.parse_args(context.args)
-    for name, words, known in (("state", _words(args.state), STATES), ("type", _words(args.type), TYPES)):
+    for name, words, known in (("state", _words(args.state), STATES), ("type", _words(args.type), CONSUMER_TYPES)):
         if not {word.lower() for word in words} <= {word.lower() for word in known}:
             parser.error(f"Invalid {name} list '{getattr(args, name)}'. Valid {name}s are: {', '.join(known)}")
     if not args.list and not args.group and not args.all_groups:
@@ -58,7 +58,7 @@ async def _list(listeners: str, args: argparse.Namespace) -> int:
     from ottla.client.admin import Admin
 
     async with Admin(listeners) as admin:
-        groups = await admin.groups(_words(args.state), _words(args.type))
+        groups = await admin.groups(_words(args.state), _words(args.type) or CONSUMER_TYPES)
     if args.state is None and args.type is None:
         for group in groups:
             echo(as_line(group.group_id))
@@ -78,6 +78,21 @@ async def _list(listeners: str, args: argparse.Namespace) -> int:
     return 0
 
 
+async def _consumer_groups(admin: Any, named: Sequence[str]) -> list[str]:
+    """Return the named groups, or all consumer groups. Raises ClientError for a share group."""
+    from ottla.client.errors import BrokerError, ClientError
+    from ottla.errors import ErrorCode
+
+    for name in named:
+        try:
+            if (await admin.describe_group(name)).type not in CONSUMER_TYPES:
+                raise ClientError(f"Group {name} is not a consumer group: see `ottla groups describe {name}`.")
+        except BrokerError as error:
+            if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
+                raise
+    return list(named) or [group.group_id for group in await admin.groups(types=CONSUMER_TYPES)]
+
+
 async def _describe(listeners: str, args: argparse.Namespace) -> int:
     from ottla.cli.groups import now_ms
     from ottla.client.admin import Admin
@@ -87,7 +102,7 @@ async def _describe(listeners: str, args: argparse.Namespace) -> int:
 
     code = 0
     async with Admin(listeners) as admin:
-        for name in args.group or [group.group_id for group in await admin.groups()]:
+        for name in await _consumer_groups(admin, args.group):
             try:
                 facts = await survey(admin, name, now_ms())
             except BrokerError as error:
@@ -159,7 +174,7 @@ async def _delete(listeners: str, args: argparse.Namespace) -> int:
     failed: list[str] = []
     done: list[str] = []
     async with Admin(listeners) as admin:
-        for name in args.group or [group.group_id for group in await admin.groups()]:
+        for name in args.group or await _consumer_groups(admin, ()):
             try:
                 await admin.delete_group(name)
                 done.append(f"'{as_line(name)}'")
@@ -178,6 +193,7 @@ async def _delete_offsets(listeners: str, args: argparse.Namespace) -> int:
 
     selected = parse_topic_partitions(args.topic)
     async with Admin(listeners) as admin:
+        await _consumer_groups(admin, args.group)
         known = await admin.group_offsets(args.group[0])
         partitions = [
             partition
@@ -193,13 +209,20 @@ async def _delete_offsets(listeners: str, args: argparse.Namespace) -> int:
     return any(outcome.values())
 
 
-def _reset(args: argparse.Namespace, request: Any) -> None:
-    from ottla.cli import reset_offsets
+async def _reset_consumer_groups(listeners: str, request: Any) -> list[Any]:
+    from ottla.cli.reset_offsets import moves
+    from ottla.client.admin import Admin
 
+    async with Admin(listeners) as admin:
+        groups = await _consumer_groups(admin, request.groups or ())
+    return await moves(listeners, request._replace(groups=groups)) if groups else []
+
+
+def _reset(args: argparse.Namespace, request: Any) -> None:
     moves: list[Any] = []
 
     async def work(listeners: str) -> int:
-        moves.extend(await reset_offsets.moves(listeners, request))
+        moves.extend(await _reset_consumer_groups(listeners, request))
         return 0
 
     perform(args, work)

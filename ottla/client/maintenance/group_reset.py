@@ -31,6 +31,12 @@ async def plan_reset(admin: Admin, group_id: str, target: ResetTarget) -> list[M
     """Return the new offsets, without changing any. Raises OffsetResetError."""
     committed = await admin.group_offsets(group_id)
     selected = await _partitions(admin, target.topics, committed) if target.offsets is None else list(target.offsets)
+    unavailable = [partition for partition in selected if partition in committed and committed[partition] is None]
+    if unavailable and target.scenario in (Scenario.CURRENT, Scenario.SHIFT):
+        raise OffsetResetError(
+            f"the start offset of share group {group_id} in {unavailable[0].topic}-{unavailable[0].partition} is "
+            "unavailable: try again later, or reset it to a fixed position"
+        )
     known = await _known(admin, group_id, selected, committed, target.time_ms)
     return planned(group_id, target.scenario, known, number=target.number, offsets=target.offsets)
 

@@ -52,8 +52,8 @@ class GroupPosition(Struct, frozen=True):
 class GroupDiagnosis(Struct, frozen=True):
     """A group with its members and positions.
 
-    protocol: classic or consumer (KIP-848). reasons: why the group does or does not move, the most important first.
-    progress: how fast it commits, or that it does not.
+    protocol: classic, consumer (KIP-848) or share. reasons: why the group does or does not move, the most important
+    first. progress: how fast it commits, or that it does not.
     is_measuring: the group has lag, and its progress will be known after some seconds of repeated requests.
     """
 

@@ -60,6 +60,9 @@ const PARTITION_COLUMNS = [
   { key: "lag_s", label: "Behind by", ...figure, width: "110px", value: behindMs, cell: (row) => duration(behindMs(row)) },
   { key: "next", numeric: true, width: "110px", cell: (row) => row.lag > 0 && html`<a href=${nextRecord(row)}>Next record</a>` },
 ];
+/** Several members of a share group read a partition, and they commit nothing. */
+const SHARE_COLUMNS = PARTITION_COLUMNS.filter(({ key }) => !["member_id", "committed_ms"].includes(key))
+  .map((column) => (column.key === "committed_offset" ? { ...column, label: "Start offset" } : column));
 const MEMBER_COLUMNS = [
   { key: "member_id", label: "Member", cell: nameOf },
   { key: "client_id", label: "Client", optional: true },
@@ -106,9 +109,10 @@ function Figures({ group, summary }) {
     <${Stat} label="Behind by" value=${duration(behindMs(summary))} note="age of the oldest unread record" />
     <${Stat} label="Caught up" value=${lag === 0 ? "Yes" : isCatchingUp ? `in ${duration(caught_up_in_s * 1000)}` : UNKNOWN}
       note=${lag > 0 && (isCatchingUp ? "at the rate of the last minute" : trend !== "unknown" && "the lag does not fall")} />
-    <${Stat} label="Retries" value=${number(retries)} tone=${retries ? "warning" : ""} note=${html`<a href=${failures("/retries")}>Show retries</a>`} />
-    <${Stat} label="Dead letters" value=${number(dead_letters)} tone=${dead_letters ? "warning" : ""}
-      note=${html`<a href=${failures("/dead-letters")}>Show dead letters</a>`} />
+    ${!summary.is_share &&
+    html`<${Stat} label="Retries" value=${number(retries)} tone=${retries ? "warning" : ""} note=${html`<a href=${failures("/retries")}>Show retries</a>`} />
+      <${Stat} label="Dead letters" value=${number(dead_letters)} tone=${dead_letters ? "warning" : ""}
+        note=${html`<a href=${failures("/dead-letters")}>Show dead letters</a>`} />`}
   <//>`;
 }
 
@@ -139,9 +143,9 @@ function Actions({ group, diagnosis }) {
     ${may("DeleteGroups") && button("Delete", DeleteGroup, "danger")}`;
 }
 
-function Tables({ diagnosis: { members }, rows }) {
+function Tables({ diagnosis: { members, protocol }, rows }) {
   return html`<${Card} title="Partitions" flush>
-      <${Table} label="Partitions" columns=${PARTITION_COLUMNS} rows=${rows} rowKey=${keyOf} sort="partition"
+      <${Table} label="Partitions" columns=${protocol === "share" ? SHARE_COLUMNS : PARTITION_COLUMNS} rows=${rows} rowKey=${keyOf} sort="partition"
         rowTone=${(row) => row.stuck && row.member && "critical"} empty=${html`<${Empty} title="The group has no partitions and no offsets." />`} />
     <//>
     <${Card} title="Members" flush>
@@ -158,7 +162,7 @@ export default function Group({ group }) {
   const subtitle = diagnosis && [
     diagnosis.state,
     plural(diagnosis.members.length, "member"),
-    `${diagnosis.protocol} protocol`,
+    diagnosis.protocol === "share" ? "share group" : `${diagnosis.protocol} protocol`,
     diagnosis.assignor && `${diagnosis.assignor} assignor`,
     `coordinated by node ${diagnosis.coordinator}`,
   ].filter(Boolean).join(" · ");

@@ -1,5 +1,5 @@
 // The list of groups, with those that need attention first.
-import { Card, Empty, Loaded, Notice, Page, Search } from "../ui/components.js";
+import { Badge, Card, Empty, Loaded, Notice, Page, Search } from "../ui/components.js";
 import { atLeast, duration, number, plural, rate } from "../ui/format.js";
 import { useLive } from "../ui/live.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
@@ -19,14 +19,14 @@ function failures(key, label, page, width) {
 }
 
 const COLUMNS = [
-  { key: "group", label: "Group", cell: link },
+  { key: "group", label: "Group", cell: (row) => html`${link(row)} ${row.is_share && html`<${Badge}>Share group<//>`}` },
   { key: "status", label: "Status", width: "124px", value: (row) => statusOf(row).rank, cell: (row) => html`<${GroupStatus} summary=${row} />` },
   { key: "topics", label: "Topics", optional: true, value: (row) => row.topics.join(), format: (topics) => topics.join(", ") },
   { key: "members", label: "Members", numeric: true, optional: true, format: number, width: "90px" },
   {
     key: "lag",
     label: "Lag",
-    hint: "Records after the committed offsets",
+    hint: "Records after the committed offsets, or that a share group has not completed",
     numeric: true,
     width: "110px",
     cell: (row) => html`<span class="muted" title=${row.trend}>${row.lag > 0 && ARROWS[row.trend]}</span> ${atLeast(number(row.lag), row.unknown_lags)}`,

@@ -195,5 +195,9 @@ def _described_offsets(
 ) -> describing.DescribeShareGroupOffsetsResponsePartition:
     error, offsets = (result, SharePartitionOffsets()) if isinstance(result, OttlaError) else (None, result)
     return describing.DescribeShareGroupOffsetsResponsePartition(
-        partition_index=index, **asdict(offsets), **_error_fields(error)
+        partition_index=index,
+        start_offset=offsets.start_offset,
+        leader_epoch=offsets.leader_epoch,
+        lag=offsets.lag,
+        **_error_fields(error),
     )

@@ -18,7 +18,7 @@ function effect({ before, offset }) {
 
 const PLAN_COLUMNS = [
   { key: "partition", label: "Partition", cell: (row) => `${row.topic}-${row.partition}` },
-  { key: "before", label: "Committed", numeric: true, format: number },
+  { key: "before", label: "Old offset", numeric: true, format: number },
   { key: "offset", label: "New offset", numeric: true, cell: (row) => html`<b>${number(row.offset)}</b>` },
   { key: "effect", label: "Effect", cell: (row) => html`${effect(row)} <span class="muted">${row.note && `(${row.note})`}</span>` },
 ];
@@ -50,7 +50,7 @@ function ResetGoal({ positions }) {
 }
 
 /** Shows the result of a dry run first, and then commits exactly these offsets. */
-export function ResetOffsets({ group, diagnosis: { members, positions }, onClose }) {
+export function ResetOffsets({ group, diagnosis: { members, positions, protocol }, onClose }) {
   const [offsets, setOffsets] = useState();
   async function submit({ time, ...goal }) {
     if (!offsets) {
@@ -67,17 +67,19 @@ export function ResetOffsets({ group, diagnosis: { members, positions }, onClose
     ${offsets &&
     html`<p class="muted">This is a dry run: no offset has changed yet.</p>
       <${Table} label="Plan" columns=${PLAN_COLUMNS} rows=${offsets} rowKey=${(row) => `${row.topic}:${row.partition}`} />`}
+    ${protocol === "share" && html`<p>A share group delivers all records from the new offsets on, also those that were acknowledged.</p>`}
     <${HasMembers} members=${members} />
   <//>`;
 }
 
-export function DeleteOffsets({ group, diagnosis: { positions }, onClose }) {
+export function DeleteOffsets({ group, diagnosis: { members, positions, protocol }, onClose }) {
   async function remove({ topic }) {
     await changePartitions("DELETE", path`/groups/${group}/offsets/${topic}`);
     toast(`The offsets in ${topic} were deleted.`);
   }
   return html`<${FormDialog} title="Delete offsets of ${group}" submit="Delete the offsets" danger onSubmit=${remove} onClose=${onClose}>
-    <p>The group forgets its position in a topic that no member reads. A later consumer starts where its <code>auto.offset.reset</code> says.</p>
+    <p>The group forgets its position in a topic that no member reads. A later consumer starts where its <code>${protocol === "share" && "share."}auto.offset.reset</code> says.</p>
+    ${protocol === "share" && html`<${HasMembers} members=${members} />`}
     <${Field} label="Topic" name="topic" as="select" required>
       <option value="">Choose a topic</option>
       ${topicsOf(positions).map((each) => html`<option>${each}</option>`)}
