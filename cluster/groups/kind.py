@@ -53,8 +53,8 @@ class GroupKind(Protocol):
     `GroupTable` lists the kinds, and finds the one that has a group. The requests of members are not part of this
     interface, because each kind has its own. Refusals are raised as CoordinatorError before anything changes.
 
-    A kind without committed offsets raises GroupIdNotFoundError in the three `check_` methods. Its groups then have no
-    offsets, so `may_read` can return False and `offset_retention` None.
+    A kind without committed offsets raises GroupIdNotFoundError in `check_commit` and `check_delete_offsets`. Its
+    groups then have no offsets, so `may_read` can return False and `offset_retention` None.
     """
 
     @property

@@ -177,14 +177,11 @@ class SharePartition:
                     self._release(records)
             self._merge()
 
-    def release_member(self, member_id: str, *, was_delivered: bool) -> None:
-        """Release all locks of a member. The delivery counts only if its application may have seen the records."""
-        locked = [records for records in self.in_flight if records.state is ACQUIRED and records.member_id == member_id]
-        if not was_delivered:
-            self.undo_acquire(locked)
-            return
-        for records in locked:
-            self._release(records)
+    def release_member(self, member_id: str) -> None:
+        """Release all locks of a member."""
+        for records in tuple(self.in_flight):
+            if records.state is ACQUIRED and records.member_id == member_id:
+                self._release(records)
         self._merge()
 
     def undo_acquire(self, acquired: Iterable[InFlight]) -> None:

@@ -4,7 +4,7 @@ from typing import Any
 
 from tests.compat.oracle import recorded
 
-UNKNOWN = "UNKNOWN_TOPIC_OR_PARTITION"
+UNKNOWN, NOT_LEADER = "UNKNOWN_TOPIC_OR_PARTITION", "NOT_LEADER_OR_FOLLOWER"
 
 
 def _changed(scenario: str, *changes: tuple[int | str, Any]) -> Any:
@@ -13,6 +13,11 @@ def _changed(scenario: str, *changes: tuple[int | str, Any]) -> Any:
     for place, element in changes:
         answer[place] = element
     return answer
+
+
+def _refused(fetch_error: str, acknowledge_error: str, *names_leader: bool) -> Any:
+    """Return the answer for a partition whose ShareFetch and ShareAcknowledge fail."""
+    return [["NONE", [fetch_error, "NONE", {}]], list(names_leader), ["NONE", acknowledge_error]]
 
 
 DIFFERENCES: dict[str, tuple[Any, str]] = {
@@ -97,4 +102,35 @@ DIFFERENCES: dict[str, tuple[Any, str]] = {
         )
         for name in ("transactions: WriteTxnMarkers 1", "transactions: WriteTxnMarkers 2")
     },
+    **{
+        name: (
+            _changed(
+                name,
+                ("an unknown topic", _refused("UNKNOWN_TOPIC_ID", "UNKNOWN_TOPIC_ID")),
+                ("a follower", _refused(NOT_LEADER, NOT_LEADER, True)),
+                ("an unknown group", _refused(UNKNOWN, "INVALID_RECORD_STATE")),
+                ("a topic that the group does not have", _refused(UNKNOWN, "INVALID_RECORD_STATE")),
+            ),
+            "Kafka fails on three of these fetches, and calls each partition unknown for which it has loaded no locks",
+        )
+        for name in ("share groups: wrong partitions 1", "share groups: wrong partitions 2")
+    },
+    "share groups: acquire modes": (
+        _changed("share groups: acquire modes", ("an unknown mode", ["INVALID_REQUEST"])),
+        "Kafka fails on an unknown mode",
+    ),
+    "share groups: the latest offset": (
+        ["NONE", [[0, "NONE", 3, 0]]],
+        "the start offset is stored before a member gets the partition, so a failover skips no records",
+    ),
+    "share groups: the wrong coordinator": (
+        _changed("share groups: the wrong coordinator", ("offsets", ["NOT_COORDINATOR", []])),
+        "only the coordinator knows which partitions a group has, and clients send the request to it",
+    ),
+    "share groups: other kinds of groups": (
+        _changed(
+            "share groups: other kinds of groups", ("OffsetCommit", [["ILLEGAL_GENERATION"], ["GROUP_ID_NOT_FOUND"]])
+        ),
+        "clients expect GROUP_ID_NOT_FOUND only from OffsetCommit 9 on",
+    ),
 }

@@ -127,7 +127,7 @@ def seen(target: Target, change: Callable[[], Any], look: Callable[[], Any]) -> 
     return answer
 
 
-def shown(target: Target, kind: int, name: str, *keys: str) -> Any:
+def shown(target: Target, kind: int, name: str, *keys: str, node: tuple[str, int] | None = None) -> Any:
     """[error, [key, value, source, type, read only, synonyms]]."""
     request = DescribeConfigsRequest(
         resources=(DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys or None),),
@@ -135,7 +135,7 @@ def shown(target: Target, kind: int, name: str, *keys: str) -> Any:
     )
 
     def ask() -> Any:
-        found = target.call(request, 4).results[0]
+        found = target.call(request, 4, node).results[0]
         return [
             code(found.error_code),
             [
@@ -148,7 +148,7 @@ def shown(target: Target, kind: int, name: str, *keys: str) -> Any:
                     [[one.name, one.value, one.source] for one in each.synonyms],
                 ]
                 for each in sorted(found.configs, key=lambda each: each.name)
-                if not each.name.startswith(("share.", "streams.", "errors."))
+                if keys or not each.name.startswith(("share.", "streams.", "errors."))
             ],
         ]
 

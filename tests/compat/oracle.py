@@ -20,6 +20,7 @@ from tests.compat import (
     operator_scenarios,
     produce_scenarios,
     read_scenarios,
+    share_scenarios,
     throttle_scenarios,
     transaction_scenarios,
 )
@@ -35,6 +36,7 @@ SCENARIOS: Mapping[str, Callable[[Target], Any]] = {
     **operator_scenarios.SCENARIOS,
     **throttle_scenarios.SCENARIOS,
     **transaction_scenarios.SCENARIOS,
+    **share_scenarios.SCENARIOS,
 }
 
 

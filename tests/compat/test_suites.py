@@ -3,7 +3,6 @@ README.md.
 """
 
 import asyncio
-import os
 import random
 import re
 import subprocess
@@ -24,7 +23,7 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(LIMIT_S), pytest
 
 COMPARE = SHARED / "suites" / "compare"
 SUITES = ("kcat", "kafka-python", "java-tools", "librdkafka")
-# The settings of the baselines, except those for share groups.
+# The settings of the baselines.
 SETTINGS = {
     **KAFKA_TIMEOUTS,
     "num.partitions": "4",
@@ -36,12 +35,14 @@ SETTINGS = {
     "group.consumer.min.heartbeat.interval.ms": "1000",
     "group.consumer.heartbeat.interval.ms": "1000",
     "group.consumer.min.session.timeout.ms": "1000",
+    "group.share.min.heartbeat.interval.ms": "1000",
+    "group.share.heartbeat.interval.ms": "1000",
+    "group.share.min.session.timeout.ms": "1000",
+    "group.share.min.record.lock.duration.ms": "1000",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
     "allow.everyone.if.no.acl.found": "true",
 }
-WITHOUT_SHARE_GROUPS = "^0(0|1[0-6])"
-"""librdkafka's programs from 0170 on need share groups. Without them, they only wait for their timeouts."""
 MISSING = "Kafka passes these, this broker does not:"
 EXCEPTION = re.compile(r"^\| (?P<suite>[a-z-]+) \| `(?P<test>[^`]+)` \| (?P<why>.+) \|$", re.MULTILINE)
 
@@ -77,7 +78,6 @@ def exceptions(suite: str) -> Exceptions:
 def test_suites_that_pass_on_apache_kafka_pass_on_ottla(suite: str, bootstrap: str) -> None:
     done = subprocess.run(
         [str(COMPARE), suite, bootstrap],
-        env={**os.environ, "ONLY": WITHOUT_SHARE_GROUPS} if suite == "librdkafka" else None,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,

@@ -107,7 +107,7 @@ class Producer:
         """Send one record to partition 0. Returns [error, base offset]."""
         fields = {"transactional": True, "base_sequence": sequence, **self._identity(), **fields}
         name = fields.pop("transactional_id")
-        data = batch(**fields)
+        data = batch(fields.pop("value", b"v"), **fields)
         return self._settled(lambda: send(self.target, topic, data, version=version, acks=acks, transaction=name))
 
     def commit_offset(self, group: Group, topic: str, offset: int = 5, version: int = 3, **fields: Any) -> Any:
@@ -129,10 +129,10 @@ class Producer:
         answer = self._settled(lambda: self._take_epoch(self.target.call(request, version, self.node)))
         return answer if version >= 5 else answer[:1]
 
-    def begin(self, topic: str, sequence: int = 0) -> None:
+    def begin(self, topic: str, sequence: int = 0, value: bytes = b"v") -> None:
         """Open a transaction of the classic protocol with one record in partition 0."""
         assert self.add((topic, 0)) == ["NONE"]
-        assert self.produce(topic, sequence)[0] == "NONE"
+        assert self.produce(topic, sequence, value=value)[0] == "NONE"
 
     def wrong_identities(self) -> dict[str, dict[str, Any]]:
         """Fields that a request must not have. The epoch must be at least 2."""

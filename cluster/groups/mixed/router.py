@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable
 
+from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.groups import ClassicGroups, check_name
@@ -12,7 +13,7 @@ from ottla.cluster.groups.consumer.groups import ConsumerGroups
 from ottla.cluster.groups.consumer.reconciliation import JOINING
 from ottla.cluster.groups.consumer.regexes import TopicViewer
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
-from ottla.cluster.groups.errors import GroupIdNotFoundError
+from ottla.cluster.groups.errors import GroupIdNotFoundError, InconsistentGroupProtocolError
 from ottla.cluster.groups.kind import GroupKind
 from ottla.cluster.groups.mixed.bridge import ClassicBridge
 from ottla.cluster.groups.mixed.migration import check_upgrade, refuse_waiting, upgraded
@@ -48,11 +49,11 @@ class ProtocolRouter:
         self._kind_of = kind_of
         self._bridge = ClassicBridge(context, rng)
 
-    def _check_group_id(self, group_id: str) -> None:
-        """Check that a member may use or create a group with this id."""
+    def _check_group_id(self, group_id: str, refusal: type[CoordinatorError]) -> None:
+        """Check that a member may use or create a group with this id. Each protocol has its own refusal."""
         check_name(group_id)
         if self._kind_of(group_id) not in (self._classic, self._consumer):
-            raise GroupIdNotFoundError(f"group {group_id} is a share group: use another group id for consumers")
+            raise refusal(f"group {group_id} is a share group: use another group id for consumers")
 
     def consumer_heartbeat(
         self,
@@ -64,7 +65,7 @@ class ProtocolRouter:
     ) -> GroupStep:
         """Process a ConsumerGroupHeartbeat. A new member upgrades a classic group, if that is allowed."""
         group_id = request.group_id
-        self._check_group_id(group_id)
+        self._check_group_id(group_id, GroupIdNotFoundError)
         classic = self._classic.groups.get(group_id)
         if classic is None:
             return self._consumer.heartbeat(request, caller, viewer, pending_reply, now)
@@ -91,7 +92,7 @@ class ProtocolRouter:
         now: Timestamps,
     ) -> GroupStep:
         """Process a JoinGroup request."""
-        self._check_group_id(request.group_id)
+        self._check_group_id(request.group_id, InconsistentGroupProtocolError)
         check_session_timeout(request.session_timeout_ms, self._context.settings)
         consumer = self._consumer.groups.get(request.group_id)
         if consumer is not None:

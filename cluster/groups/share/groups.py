@@ -281,9 +281,8 @@ class ShareGroups:
         """Refuse: a share group has no committed offsets."""
         _refuse_offsets(request.group_id)
 
-    def check_fetch(self, group_id: str, member_id: str | None, member_epoch: int) -> None:  # noqa: ARG002
-        """Refuse: a share group has no committed offsets."""
-        _refuse_offsets(group_id)
+    def check_fetch(self, group_id: str, member_id: str | None, member_epoch: int) -> None:
+        """Allow it, as Kafka does: tools ask for the committed offsets of every listed group. There are none."""
 
     def check_delete_offsets(self, group_id: str) -> None:
         """Refuse: a share group has no committed offsets."""

@@ -176,17 +176,17 @@ class ShareFetchService:
         if request.session_epoch != FINAL_EPOCH or not session.is_open:
             return []
         self.sessions.close(session)
-        # A client that closes in order has released what its application has seen. The rest was only prefetched.
-        return self._release_locks(session, was_delivered=False)
+        # The delivery counts: an application that fails on a record also closes its consumer in order (KAFKA-19972).
+        return self._release_locks(session)
 
     def _session_lost(self, session: ShareSession) -> None:
-        self._release_locks(session, was_delivered=True)
+        self._release_locks(session)
 
-    def _release_locks(self, session: ShareSession, *, was_delivered: bool) -> list[Outcome]:
+    def _release_locks(self, session: ShareSession) -> list[Outcome]:
         writes = []
         for leader in self._leaders.all_leaders(session.group_id):
             if (records := leader.records()) is not None:
-                records.release_member(session.member_id, was_delivered=was_delivered)
+                records.release_member(session.member_id)
                 if records.has_changes:
                     writes.append(leader.store())
         return writes

@@ -67,7 +67,7 @@ class ShareGroupService:
         return answer
 
     def _committed(self, group_id: str) -> ShareGroupState:
-        group = self._coordinators.shard(group_id).require_loaded().share_groups(group_id).groups.get(group_id)
+        group = self._coordinators.shard(group_id).require_loaded().groups.share.groups.get(group_id)
         return NO_GROUP if group is None else group.committed
 
     def is_share_group(self, group_id: str) -> bool:

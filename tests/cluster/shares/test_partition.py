@@ -99,10 +99,13 @@ class Queue:
         self.partition.expire_locks(self.now_ms)
         self._release(offset for offset, (_, deadline_ms) in self.locks.items() if deadline_ms <= self.now_ms)
 
-    def end_session(self, member_id: str, *, is_lost: bool) -> None:
-        self.partition.release_member(member_id, was_delivered=is_lost)
-        locked = [offset for offset, (holder, _) in self.locks.items() if holder == member_id]
-        (self._release if is_lost else self._undeliver)(locked)
+    def end_session(self, member_id: str) -> None:
+        self.partition.release_member(member_id)
+        self._release([offset for offset, (holder, _) in self.locks.items() if holder == member_id])
+
+    def undo_fetches(self, member_id: str) -> None:
+        self.partition.undo_acquire([records for records in self.partition.in_flight if records.member_id == member_id])
+        self._undeliver([offset for offset, (holder, _) in self.locks.items() if holder == member_id])
 
     def delete_records(self, end_offset: int) -> None:
         self.partition.log_start_moved(end_offset)
@@ -147,7 +150,8 @@ EVENTS: st.SearchStrategy[Event] = st.one_of(
         st.integers(1, 3),
     ),
     st.builds(lambda duration_ms: lambda queue: queue.wait(duration_ms), st.integers(1, 10)),
-    st.builds(lambda member, is_lost: lambda queue: queue.end_session(member, is_lost=is_lost), MEMBERS, st.booleans()),
+    st.builds(lambda member: lambda queue: queue.end_session(member), MEMBERS),
+    st.builds(lambda member: lambda queue: queue.undo_fetches(member), MEMBERS),
     st.builds(lambda offset: lambda queue: queue.delete_records(offset), st.integers(0, 6)),
     st.just(Queue.fail_over),
 )
@@ -187,7 +191,7 @@ def test_q1_every_order_of_events_on_three_records_agrees_with_the_model() -> No
 def test_q3_a_lost_member_releases_its_records_on_both_sides_of_another_one() -> None:
     queue = Queue(range(6))
     assert [queue.fetch(member_id, 2) for member_id in "aba"] == [[0, 1], [2, 3], [4, 5]]
-    queue.end_session("a", is_lost=True)
+    queue.end_session("a")
     assert queue.fetch("c") == [0, 1, 4, 5]
 
 

@@ -59,6 +59,12 @@ DIFFERENCES = (
         "INVALID_REQUEST|UNACCEPTABLE_CREDENTIAL|INVALID_REGULAR_EXPRESSION",
         "Ottla limits the length of what it stores",
     ),
+    Difference(".*SHARE_.*group_id: longest", "INVALID_GROUP_ID", "the id is a part of each stored state"),
+    Difference("SHARE_(FETCH|ACKNOWLEDGE) group_id: empty", "INVALID_REQUEST", OTHER_ERROR),
+    Difference("SHARE_.*acknowledgement_batches: twice", "INVALID_REQUEST", OTHER_ERROR),
+    Difference("SHARE_.* topics(.partitions)?: twice", "INVALID_REQUEST", "Kafka ignores one of the acknowledgements"),
+    Difference("SHARE_ACKNOWLEDGE .*batches: no items", "partitions.NONE", "Kafka leaves the partition out"),
+    Difference("ALTER_SHARE_GROUP_OFFSETS topics.partitions: no items", r"responses=\[\]", SHAPE),
     Difference("CREATE_TOPICS validate_only: opposite", r"topics.configs=\[\]", "only a real topic has settings"),
     Difference(
         "DESCRIBE_QUORUM .*",

@@ -8,6 +8,7 @@ from ottla.wire.api_keys import ApiKey
 from ottla.wire.schema import Field, KafkaMessage
 from tests.compat.group import SUBSCRIPTION
 from tests.compat.produce_scenarios import batch
+from tests.compat.share import ACCEPT
 
 TIMEOUT_MS = 60_000
 TOPIC_RESOURCE, LITERAL, READ, ALLOW = 2, 3, 3, 3
@@ -73,6 +74,7 @@ def _values(key: int, names: Names) -> dict[str, Any]:
 
 def _values_by_api(names: Names) -> dict[int, dict[str, Any]]:
     transaction = {"transactional_id": names.unused, "producer_id": names.producer_id, "generation_id": -1}
+    acknowledgement = {"share_session_epoch": 1, "acknowledge_types": ACCEPT}
     return {
         **dict.fromkeys((ApiKey.ADD_OFFSETS_TO_TXN, ApiKey.END_TXN, ApiKey.TXN_OFFSET_COMMIT), transaction),
         ApiKey.ADD_PARTITIONS_TO_TXN: {f"v3_and_below_{name}": value for name, value in transaction.items()},
@@ -112,6 +114,9 @@ def _values_by_api(names: Names) -> dict[int, dict[str, Any]]:
             "subscribed_topic_names": names.topic,
             "topic_partitions": (),
         },
+        ApiKey.SHARE_GROUP_HEARTBEAT: {"member_id": names.unused, "subscribed_topic_names": names.topic},
+        ApiKey.SHARE_FETCH: acknowledgement | {"max_records": 1, "batch_size": 1, "forgotten_topics_data": ()},
+        ApiKey.SHARE_ACKNOWLEDGE: acknowledgement,
     }
 
 

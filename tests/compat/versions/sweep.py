@@ -23,6 +23,7 @@ from ottla.wire.messages.create_topics import CreatableTopic, CreateTopicsReques
 from ottla.wire.messages.list_offsets import ListOffsetsRequest
 from ottla.wire.schema import KafkaMessage, Request
 from tests.compat.group import Group
+from tests.compat.share import ShareGroup, ShareSession
 from tests.compat.target import CLOSED, ClosedError, Target, code
 from tests.compat.transaction import Producer
 from tests.compat.versions.requests import Names, build, strings, variants
@@ -35,6 +36,7 @@ SETTINGS = {
     "group.initial.rebalance.delay.ms": "0",
     "offsets.topic.num.partitions": "1",
     "transaction.state.log.num.partitions": "1",
+    "share.coordinator.state.topic.num.partitions": "1",
     "super.users": "User:ANONYMOUS",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 }
@@ -48,6 +50,12 @@ NEED_A_TRANSACTION = (
     *(ApiKey.ADD_PARTITIONS_TO_TXN, ApiKey.ADD_OFFSETS_TO_TXN, ApiKey.TXN_OFFSET_COMMIT),
     *(ApiKey.END_TXN, ApiKey.DESCRIBE_TRANSACTIONS),
 )
+NEED_A_SHARE_GROUP = (
+    ApiKey.SHARE_GROUP_DESCRIBE,
+    ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS,
+    ApiKey.DELETE_SHARE_GROUP_OFFSETS,
+)
+NEED_A_LOCK = (ApiKey.SHARE_FETCH, ApiKey.SHARE_ACKNOWLEDGE)
 CLIENT_ID = "client_id"
 NO_RESPONSE = "no response"
 KAFKA_TIMEOUT_S = 8.0
@@ -98,7 +106,7 @@ def _new_topic(target: Target) -> tuple[str, UUID]:
 
 
 def _ask_case(target: Target, case: Case, topic: str, topic_id: UUID) -> str:
-    if case.key in (ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS):
+    if case.key in (ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS, *NEED_A_LOCK):
         topic, topic_id = _new_topic(target)
     names = Names(topic, topic_id, target.name(), "", target.name())
     if case.key in NEED_A_MEMBER:
@@ -110,6 +118,14 @@ def _ask_case(target: Target, case: Case, topic: str, topic_id: UUID) -> str:
         producer = Producer(target)
         producer.add_offsets(Group(target, names.group))
         names = names._replace(unused=producer.name, producer_id=producer.id)
+    elif case.key in NEED_A_SHARE_GROUP:
+        names = names._replace(group=ShareGroup(target, topic=topic).started().name)
+    elif case.key in NEED_A_LOCK:
+        session = ShareSession(ShareGroup(target, 1, topic).started())
+        session.receive()
+        # The first request of a session keeps the locks, and makes 1 the next epoch.
+        session.fetch(share_session_epoch=0)
+        names = names._replace(group=session.group.name, member=session.member_id)
     request = build(REQUESTS[case.key], case.key, case.version, names, case.path, case.variant)
     client_id: bytes | None = b"oracle"
     if case.path == CLIENT_ID:

@@ -48,7 +48,8 @@ def config_type(kind: Any) -> int:
     plain = get_args(kind)[0] if get_origin(kind) is Annotated else kind
     if get_origin(plain) is Literal:
         return LIST if any("," in choice for choice in get_args(plain)) else STRING
-    if any(getattr(constraint, "pattern", None) for constraint in get_args(kind)[1:]):
+    # The pattern of a list repeats a group that begins with a comma.
+    if any("(?:," in (getattr(constraint, "pattern", None) or "") for constraint in get_args(kind)[1:]):
         return LIST
     if plain is int:
         limits = [getattr(constraint, "le", None) for constraint in get_args(kind)[1:]]
