@@ -28,6 +28,7 @@ NIGHTLY = {
     "upgrade": r"integration/upgrade/",
     "coordinator-kills": r"integration/test_coordinator_kills.py",
     "transaction-kills": r"integration/test_transaction_kills.py",
+    "share-kills": r"integration/test_share_kills.py",
     "processes": r"integration/",
     "commands": r"ottla/cli/",
     "other-tests": r"",

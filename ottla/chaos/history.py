@@ -20,6 +20,7 @@ OpStatus = Literal["ok", "fail", "info"]
 Time = Annotated[float, msgspec.Meta(ge=0, le=1_000_000)]
 Polled = tuple[int, int, str]
 """The partition, offset and value of a record."""
+AcknowledgeName = Literal["accept", "release", "reject", "renew"]
 
 
 class HistoryEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, gc=False):
@@ -186,6 +187,52 @@ class TransactionsFinished(HistoryEvent, frozen=True, tag="transactions-finished
     readers: tuple[str, ...]
 
 
+class Delivery(NamedTuple):
+    """A record as a share consumer receives it."""
+
+    offset: int
+    value: str
+    delivery_count: int
+
+
+class ShareFetchOp(HistoryEvent, frozen=True, tag="share-fetch"):
+    """A member of the share group acquired records. After an error, it may have acquired some without seeing them."""
+
+    start: Time
+    client: str
+    topic: str
+    """It is empty for the topic of the workload."""
+    partition: int
+    records: tuple[Delivery, ...]
+    error: str = ""
+
+
+class ShareAcknowledgeOp(HistoryEvent, frozen=True, tag="share-acknowledge"):
+    """A member acknowledged the records of a fetch, each with its own type."""
+
+    start: Time
+    fetch: ShareFetchOp
+    types: tuple[AcknowledgeName, ...]
+    status: OpStatus
+    error: str = ""
+
+    def __post_init__(self) -> None:
+        if len(self.types) != len(self.fetch.records):
+            raise ValueError(f"{len(self.types)} types for {len(self.fetch.records)} records")
+
+
+class StartOffsetObserved(HistoryEvent, frozen=True, tag="start-offset"):
+    """The share group reports that all records of a partition below an offset are complete."""
+
+    topic: str
+    partition: int
+    offset: int
+
+
+class SharesFinished(HistoryEvent, frozen=True, tag="shares-finished"):
+    """The share group has had its time to complete all records, after the last fault and the last send."""
+
+
 class FinalRead(HistoryEvent, frozen=True, tag="final-read"):
     """A new consumer has read all partitions to their ends, after the last fault and the last send."""
 
@@ -266,6 +313,7 @@ _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
     | AppRecordSent | HandlerOp | AppFinished | WarningRaised
     | TransactionOp | CommittedPollOp | DeleteRecordsOp | TransactionsFinished
+    | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished
 )  # fmt: skip
 
 

@@ -9,8 +9,9 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout, SharedTarget
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
+from ottla.cluster.coordination.placement import partition_for
 from ottla.common.concurrency import run_until_first_ends
-from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 
 PARTITIONS_EVERY_S = 0.05
 CONTROLLER_EVERY_S = 0.2
@@ -37,6 +38,9 @@ class ClusterObserver:
         self.storage_topics: list[str] = []
         self.transaction_inputs: dict[str, tuple[str, int]] = {}
         """The topic and partition that each transactional id processes."""
+        self.share_group = ""
+        self.share_keys: list[str] = []
+        """The keys that choose the share coordinators of the share group."""
         self.hosts: list[tuple[int, ...]] = []
         """The nodes of each host, the voter first. Empty if unknown."""
         self._sources: list[int] = []
@@ -118,7 +122,7 @@ class ClusterObserver:
                 candidates = (int(number),)
             case "controller":
                 candidates = (self._controller,)
-            case "coordinator" | "transaction-coordinator" | "transaction-leader":
+            case _ if name.endswith("coordinator") or name == "transaction-leader":
                 try:
                     candidates = (await self._look_up_role(name, rng),)
                 except ClientError:
@@ -148,6 +152,11 @@ class ClusterObserver:
         admin, source = self._target.admin, self._source()
         if role == "coordinator":
             return await admin.coordinator(source, self._group)
+        if role == "share-group-coordinator":
+            return await admin.coordinator(source, self.share_group)
+        if role == "share-coordinator":
+            layouts = await admin.layouts(source, SHARE_STATE_TOPIC)
+            return layouts[partition_for(rng.choice(self.share_keys), len(layouts))].leader if layouts else -1
         transactional_id, (topic, partition) = rng.choice(list(self.transaction_inputs.items()))
         if role == "transaction-coordinator":
             return await admin.transaction_coordinator(source, transactional_id)
@@ -166,7 +175,7 @@ class ClusterObserver:
         for node in self._target.ids:
             if not self._target.has_joined(node):
                 return f"node {node} has not joined the cluster"
-            for topic in (self.topic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, *others):
+            for topic in (self.topic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC, *others):
                 try:
                     layouts = await self._target.admin.layouts(node, topic)
                 except ClientError as error:

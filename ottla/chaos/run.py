@@ -17,6 +17,7 @@ from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, ViolationO
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.shares.workload import ShareClients
 from ottla.chaos.storage.restores import URL_KEY, RestoreCheck
 from ottla.chaos.storage.workload import StorageClients
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
@@ -55,6 +56,7 @@ class ChaosRun:
         self._transactions: TransactionClients | None = None
         if scenario.transactions is not None:
             self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
+        self._shares = ShareClients(scenario, target, topic, self.recorder) if scenario.shares else None
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
         self.observer.hosts = scenario.hosts if isinstance(target, OwnedTarget) else []
         self._restores: RestoreCheck | None = None
@@ -126,14 +128,7 @@ class ChaosRun:
                 self.recorder.record(WarningRaised(self.recorder.now(), text))
             await self._create_topic()
             self.phase = "starting clients"
-            if self._app is not None:
-                await self._app.start_app(tasks, self.scenario.workload.partitions, REPLICAS)
-            await self.clients.start_clients(tasks, START_TIMEOUT_S)
-            self.observer.other_topics = [*self._retry_logs(), *(self._app.topics if self._app else ())]
-            if self._transactions is not None:
-                await self._transactions.start_transactions(tasks, START_TIMEOUT_S)
-                self.observer.transaction_inputs = self._transactions.inputs
-            self._storage.start_storage(tasks)
+            await self._start_clients(tasks)
             self.phase, self.ready_at = "injecting faults", self.recorder.now()
             self.recorder.record(ClientsReady(self.ready_at))
             await self._inject_faults(tasks)
@@ -142,6 +137,8 @@ class ChaosRun:
                 await self._transactions.finish_transactions(tasks, self.scenario.guarantees.recovery_seconds)
             await self._storage.finish_storage(self.scenario.guarantees.recovery_seconds)
             await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
+            if self._shares is not None:
+                await self._shares.finish_shares(self.scenario.guarantees.recovery_seconds)
             if self._app is not None:
                 await self._app.finish_app(self.scenario.guarantees.recovery_seconds)
             if self._restores is not None:
@@ -153,6 +150,21 @@ class ChaosRun:
         if self._restores is not None:
             await self._target.close()
             await self._restores.check_restores()
+
+    async def _start_clients(self, tasks: asyncio.TaskGroup) -> None:
+        if self._app is not None:
+            await self._app.start_app(tasks, self.scenario.workload.partitions, REPLICAS)
+        await self.clients.start_clients(tasks, START_TIMEOUT_S)
+        self.observer.other_topics = [*self._retry_logs(), *(self._app.topics if self._app else ())]
+        if self._transactions is not None:
+            await self._transactions.start_transactions(tasks, START_TIMEOUT_S)
+            self.observer.transaction_inputs = self._transactions.inputs
+        if self._shares is not None:
+            transactional = self._transactions.topics.partition_counts if self._transactions else {}
+            await self._shares.start_shares(tasks, transactional, START_TIMEOUT_S)
+            self.observer.share_group = self._shares.group
+            self.observer.share_keys = sorted(self._shares.coordinator_keys)
+        self._storage.start_storage(tasks)
 
     async def _inject_faults(self, tasks: asyncio.TaskGroup) -> None:
         target = self._target
@@ -197,6 +209,8 @@ class ChaosRun:
         if self._transactions is not None:
             groups.append(self._transactions.group)
             topics += self._transactions.topics.partition_counts
+        if self._shares is not None:
+            groups.append(self._shares.group)
         for delete, names in ((admin.delete_group, groups), (admin.delete_topic, topics)):
             for name in names:
                 try:

@@ -24,9 +24,14 @@ MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
 ProcessorKind = Literal["grpc", "kafka", "kafka-890", "publish"]
 Ending = Literal["commit", "abort", "timeout", "zombie", "kill", "abandon"]
 """What a processor plans to do with a transaction; docs/reference/chaos.md describes each."""
+ShareAction = Literal["acknowledge", "renew", "expire", "close", "kill"]
+"""What a share consumer does with the records of a response; docs/reference/chaos.md describes each."""
 StorageTopic = Literal["compacted", "trimmed", "tiered", "chained"]
 ReplicaDamage = Literal["flip", "zero", "lose-tail", "lose-segment", "lose-folder", "roll-back"]
-_PLAIN_ROLES = "any|all|host|controller|coordinator|non-leader|transaction-coordinator|transaction-leader"
+_PLAIN_ROLES = (
+    "any|all|host|controller|coordinator|non-leader|transaction-coordinator|transaction-leader"
+    "|share-coordinator|share-group-coordinator"
+)
 NodeRole = Annotated[str, Meta(pattern=rf"^({_PLAIN_ROLES}|(leader|follower)(:\d{{1,3}})?|node:\d{{1,9}})$")]
 
 
@@ -122,6 +127,18 @@ class TransactionWorkload(_Section, frozen=True):
     """The share of the requests for transactions that the simulator delivers late or again."""
     topic_config: dict[str, str] = {}
     """Settings of all three topics."""
+
+
+class ShareWorkload(_Section, frozen=True):
+    """A share group that reads the topic of the workload, and with read_committed those of the transactions."""
+
+    members: Annotated[tuple[Literal["kafka", "kafka-wire"], ...], Meta(min_length=1, max_length=20)] = ("kafka",) * 3
+    lock_seconds: Annotated[float, Meta(ge=1, le=3600)] = 15
+    delivery_limit: Annotated[int, Meta(ge=2, le=25)] = 5
+    actions: Annotated[dict[ShareAction, Annotated[int, Meta(ge=1, le=10**6)]], Meta(min_length=1)] = msgspec.field(
+        default_factory=lambda: {"acknowledge": 998, "close": 1, "kill": 1}
+    )
+    """The weight of each action."""
 
 
 class StorageWorkload(_Section, frozen=True):
@@ -243,6 +260,7 @@ class ChaosScenario(_Section, frozen=True):
     workload: Workload = Workload()
     app: AppWorkload | None = None
     transactions: TransactionWorkload | None = None
+    shares: ShareWorkload | None = None
     storage: StorageWorkload | None = None
     simulator: SimulatorOptions | None = None
     faults: tuple[FaultRule, ...] = ()

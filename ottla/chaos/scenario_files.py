@@ -47,7 +47,7 @@ def parse_scenario(text: str, name: str = "scenario", /, **overrides: object) ->
 def scenario_text(scenario: ChaosScenario) -> str:
     """Return the text that `parse_scenario` turns into this scenario."""
     values = msgspec.to_builtins(scenario)
-    names = "workload", "app", "transactions", "storage", "simulator", "guarantees"
+    names = "workload", "app", "transactions", "shares", "storage", "simulator", "guarantees"
     tables = [(f"[{name}]", values.pop(name)) for name in names if values[name]]
     tables += [(f"[[{name}]]", table) for name in ("faults", "features") for table in values.pop(name)]
     values["chosen_features"] = values["chosen_features"] or None

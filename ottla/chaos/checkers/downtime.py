@@ -11,7 +11,7 @@ import msgspec
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.consumers import first_deliveries
 from ottla.chaos.checkers.host import host_delay_s
-from ottla.chaos.history import AssignOp, FaultInjected, FinalRead, History, HistoryEvent, SendOp
+from ottla.chaos.history import AssignOp, FaultInjected, FinalRead, History, HistoryEvent, SendOp, ShareFetchOp
 
 GAP_MIN_S = 0.02
 """Shorter waits are not kept."""
@@ -19,6 +19,8 @@ DOWNTIME_MIN_S = 0.25
 """Shorter gaps count as latency, and do not reduce the availability."""
 AFTERMATH_S = 10.0
 """A gap that begins so soon after a fault is attributed to it."""
+SHARE_GROUP = "share-group"
+"""The name of the share group as a reader. It waits for the first delivery of each record."""
 
 
 class Gap(msgspec.Struct, frozen=True):
@@ -79,6 +81,12 @@ def measure_downtime(history: History) -> list[ClientDowntime]:
             is_due = send.status == "ok" and (not finals or send.value in history.final_values)
             end = times.get(send.value, history.end if is_due else send.time)
             add_wait(send, reader, end, reads=True, succeeded=send.value in times)
+    share_times = {
+        record.value: fetch.time for fetch in reversed(history.of_type(ShareFetchOp)) for record in fetch.records
+    }
+    for send in sends:
+        if send.value in share_times:
+            add_wait(send, SHARE_GROUP, share_times[send.value], reads=True, succeeded=True)
     downtimes = []
     for (reads, client, partition), client_waits in sorted(waits.items()):
         client_waits.sort()

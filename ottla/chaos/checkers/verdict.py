@@ -14,6 +14,7 @@ from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log, sends_during_epoch_bumps
+from ottla.chaos.checkers.shares import check_shares, exercised_share_checks
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
 from ottla.chaos.checkers.transactions import check_transactions, exercised_transaction_checks
 from ottla.chaos.history import (
@@ -29,6 +30,7 @@ from ottla.chaos.history import (
     RegisterOp,
     RunAborted,
     SendOp,
+    ShareFetchOp,
     TransactionOp,
     TransactionsFinished,
     ViolationObserved,
@@ -68,6 +70,7 @@ def judge_history(history: History) -> Verdict:
         *check_consumers(history),
         *check_handlers(history),
         *check_transactions(history),
+        *check_shares(history),
         *check_downtime(history, downtime),
         *check_adaptation(history),
     ]
@@ -103,6 +106,8 @@ def judge_history(history: History) -> Verdict:
         work = f"{acknowledged:,} acknowledged records"
         if transactions := history.of_type(TransactionOp):
             work += f", {len(transactions):,} transactions"
+        if deliveries := sum(len(fetch.records) for fetch in history.of_type(ShareFetchOp)):
+            work += f", {deliveries:,} deliveries to a share group"
         result, explanation = "pass", f"Every guarantee held for {work} and {through}."
     if skipped:
         warnings.append(f"These kinds of faults did not occur before the test ended: {', '.join(skipped)}.")
@@ -147,6 +152,8 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
     has_transactions = history.run.scenario.transactions or history.of_type(TransactionOp)
     if has_transactions and not history.of_type(TransactionsFinished):
         yield "The records of the transactions were not read at the end."
+    if (history.run.scenario.shares or history.of_type(ShareFetchOp)) and not exercised_share_checks(history):
+        yield "The share group confirmed no acknowledgement, or was not checked at the end."
     if not downtime:
         yield "No record was sent."
     for idle in [client for client in downtime if not client.records][:EXAMPLES_MAX]:
@@ -222,4 +229,5 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "throughput": run.scenario.guarantees.acks_per_second > 0 and bool(rates),
         "election": run.scenario.guarantees.stable_leaders,
     }
-    return {name for name in CHECKS if not used.get(name)} - exercised_transaction_checks(history)
+    exercised = exercised_transaction_checks(history) | exercised_share_checks(history)
+    return {name for name in CHECKS if not used.get(name)} - exercised

@@ -131,6 +131,8 @@ def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
     processors = scenario.transactions.processors if scenario.transactions else ()
     if role.startswith("transaction-") and not set(processors) - {"publish"}:
         raise ChaosError(f"the role {role} needs a transactional id: add a grpc or kafka processor to [transactions]")
+    if role.startswith("share-") and scenario.shares is None:
+        raise ChaosError(f"the role {role} needs a share group: add a [shares] table")
     name, _, number = role.partition(":")
     if name != "node" and number and int(number) >= scenario.workload.partitions:
         raise ChaosError(f"the role {role} does not exist: use a partition below {scenario.workload.partitions}")

@@ -9,7 +9,15 @@ from xml.etree.ElementTree import Element, tostring
 from ottla.chaos.checkers.anomaly import CHECKS
 from ottla.chaos.checkers.downtime import Gap
 from ottla.chaos.checkers.verdict import Verdict
-from ottla.chaos.history import FaultInjected, History, HostObserved, PartitionObserved, TransactionOp, encode_events
+from ottla.chaos.history import (
+    FaultInjected,
+    History,
+    HostObserved,
+    PartitionObserved,
+    ShareAcknowledgeOp,
+    TransactionOp,
+    encode_events,
+)
 from ottla.chaos.report.failovers import Failover, FailoverFinder
 from ottla.chaos.report.legend import add_legend
 from ottla.chaos.report.markup import add_element
@@ -65,6 +73,7 @@ class ReportPage:
         self._add_isr_changes()
         self._add_clients()
         self._add_transactions()
+        self._add_acknowledgements()
         self._add_checks()
         self._add_setup()
         return f"<!doctype html>\n{tostring(page, encoding='unicode', method='html')}\n"
@@ -158,6 +167,16 @@ class ReportPage:
             note = "These are the results that the clients saw. The checkers learn unknown results from the readers."
             columns = "client", "planned ending", "committed", "aborted", "unknown"
             self._add_table("Transactions", note, columns, rows)
+
+    def _add_acknowledgements(self) -> None:
+        results: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+        for acknowledgement in self._history.of_type(ShareAcknowledgeOp):
+            for name in acknowledgement.types:
+                results[acknowledgement.fetch.client, name][acknowledgement.status] += 1
+        if results:
+            rows = [(*key, counts["ok"], counts["fail"], counts["info"]) for key, counts in sorted(results.items())]
+            note = "These are the records that each member has acknowledged. A lost lock causes a refusal."
+            self._add_table("Share group", note, ("client", "type", "confirmed", "refused", "unknown"), rows)
 
     def _add_failovers(self) -> None:
         finder = FailoverFinder(self._history, self._verdict)

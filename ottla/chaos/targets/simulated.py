@@ -22,6 +22,7 @@ from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.object_storage.messages import OBJECT_STORAGE
 from ottla.cluster.services.producer_transaction import VERIFY
+from ottla.cluster.services.shares.messages import LOAD_SHARE_PARTITION, SHARE_STATE
 from ottla.cluster.services.transactions.markers import WRITE_MARKERS
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.cluster.settings.replication_defaults import replication_defaults
@@ -41,6 +42,8 @@ log = get_logger("simulator")
 
 CHECK_EVERY_S = 0.1
 COLD_READ_S = (0.002, 0.05)
+REPEAT_CHANCE = 0.1
+"""The share of the requests for share states that arrive a second time, later."""
 STORAGE_DELAY_MAX_S = 0.3
 """Delays the steps of a restore point, so that clients write between them."""
 
@@ -65,6 +68,9 @@ class _ImpairedCluster(SimCluster):
             settings["transaction.state.log.num.partitions"] = 2
             methods = WRITE_MARKERS.name, VERIFY.name
             self.network.repeat_chances = dict.fromkeys(methods, scenario.transactions.late_requests)
+        if scenario.shares is not None:
+            settings["share.coordinator.state.topic.num.partitions"] = 2
+            self.network.repeat_chances |= dict.fromkeys((SHARE_STATE.name, LOAD_SHARE_PARTITION.name), REPEAT_CHANCE)
         assignments = [f"{key}={value}" for key, value in (settings | scenario.node_settings).items()]
         self._config = load(None, {}, assignments)
 

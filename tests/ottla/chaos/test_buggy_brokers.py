@@ -16,6 +16,7 @@ from ottla.chaos.scenario import (
     ChaosScenario,
     FaultRule,
     Guarantees,
+    ShareWorkload,
     SimulatorOptions,
     StorageWorkload,
     TransactionWorkload,
@@ -35,6 +36,7 @@ from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.producer_transaction import ProducerTransaction
+from ottla.cluster.shares.partition import SharePartition
 from ottla.cluster.transactions.coordinator import TransactionCoordinator, TransactionStep
 from ottla.cluster.transactions.requests import InitProducer
 from ottla.kraft.metadata.degradation import Degradation, Reason
@@ -81,6 +83,13 @@ TRANSACTIONS = ChaosScenario(
 )
 LATE_REQUESTS = replace(TRANSACTIONS, transactions=replace(PROCESSORS, rate=100, late_requests=0.4))
 ZOMBIES = replace(TRANSACTIONS, transactions=replace(PROCESSORS, endings={"zombie": 1}))
+SHARES = ChaosScenario(
+    seconds=5,
+    node_config={"group.share.min.record.lock.duration.ms": "1000"},
+    workload=replace(CLIENTS, consumers=()),
+    shares=ShareWorkload(lock_seconds=2, actions={"acknowledge": 8, "expire": 1}),
+    guarantees=Guarantees(3),
+)
 SLOW_DISK = replace(
     FAILOVER, seconds=4, faults=(FaultRule(("slow-disk",), ("leader",), 15, at=1, amount=3, lasting=True),)
 )
@@ -377,6 +386,28 @@ def a_new_producer_shares_the_epoch_of_the_old_one(patch: pytest.MonkeyPatch) ->
     wrap(patch, InitProducer, "decide", decide)
     patch.setattr(ProducerStates, "check", lambda *_: None)
     patch.setattr(CommittedOffsets, "unstable", lambda *_: ())
+
+
+@found_by(replace(SHARES, faults=FAILOVER.faults), "redelivery", "wrong-delivery-count")
+def only_the_start_offset_of_a_share_group_is_stored(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(SharePartition, "state_batches", lambda _: [])
+
+
+@found_by(SHARES, "overlapping-locks")
+def locks_expire_early(patch: pytest.MonkeyPatch) -> None:
+    wrap(patch, SharePartition, "expire_locks", lambda original, records, now_ms: original(records, now_ms + 1500))
+
+
+@found_by(SHARES, "skipped-record")
+def the_first_delivery_is_the_last(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(SharePartition, "is_last_delivery", lambda *_: True)
+
+
+@found_by(SHARES, "stuck-record")
+def released_records_stay_locked(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(
+        SharePartition, "_release", lambda records, locked: records._put(locked._replace(deadline_ms=1 << 50))
+    )
 
 
 @pytest.mark.parametrize("bug", BUGS)

@@ -32,6 +32,7 @@ from ottla.chaos.history import (
 )
 from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees
 from tests.ottla.chaos.histories import GOOD, SENDS, final, poll, send
+from tests.support.bad_shares import BAD_SHARES
 from tests.support.bad_transactions import BAD_TRANSACTIONS
 
 
@@ -140,7 +141,7 @@ def test_an_anomaly_is_found_under_its_name(name: str, events: list[HistoryEvent
 
 
 def test_every_check_has_a_bad_history() -> None:
-    assert {name for name, _ in (*BAD, *BAD_TRANSACTIONS.values())} == CHECKS.keys()
+    assert {name for name, _ in (*BAD, *BAD_TRANSACTIONS.values(), *BAD_SHARES.values())} == CHECKS.keys()
 
 
 @pytest.mark.parametrize("name", LEGAL)

@@ -1,6 +1,6 @@
-"""A process with librdkafka's transactional producer. It imports nothing of Ottla, so that it starts quickly.
+"""A process with a client of librdkafka. It imports nothing of Ottla, so that it starts quickly.
 
-Each line on its standard input is a JSON list: a method of `_Application` and its arguments. The reply is a list with
+Each line on its standard input is a JSON list: a method of the application and its arguments. The reply is a list with
 the result and an error message.
 """
 
@@ -12,14 +12,14 @@ import sys
 from contextlib import suppress
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
 
 # The library logs fatal errors at every log level. They are expected, and the history has them.
 _LOG = logging.getLogger("librdkafka")
 _LOG.disabled = True
 
 
-class _Application:
+class _Transactions:
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
 
@@ -61,8 +61,33 @@ class _Application:
         self._producer.abort_transaction(self._timeout_s)
 
 
+class _Shares:
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+
+    def connect(self, settings: dict[str, Any], topic: str) -> None:
+        self._consumer, self._topic = ShareConsumer({**settings, "logger": _LOG}), topic
+        self._consumer.subscribe([topic])
+
+    def poll(self, timeout_s: float) -> list[tuple[Any, ...]]:
+        return [
+            (message.partition(), message.offset(), (message.value() or b"").decode(), message.delivery_count())
+            for message in self._consumer.poll(timeout_s)
+        ]
+
+    def commit(self, acknowledgements: list[tuple[int, int, str]]) -> list[tuple[int, str]]:
+        for partition, offset, name in acknowledgements:
+            self._consumer.acknowledge_offset(self._topic, partition, offset, AcknowledgeType[name.upper()])
+        errors = self._consumer.commit_sync(self._timeout_s)
+        return [(entry.partition, "" if error is None else str(error)) for entry, error in errors.items()]
+
+    def close(self) -> None:
+        self._consumer.close()
+
+
 def _serve() -> None:
-    application, parent = _Application(float(sys.argv[1])), socket.socket(fileno=0)
+    application = {"transactions": _Transactions, "shares": _Shares}[sys.argv[1]](float(sys.argv[2]))
+    parent = socket.socket(fileno=0)
     with suppress(ConnectionError):
         for line in parent.makefile():
             method, *arguments = json.loads(line)
