@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from typing import Any
+from uuid import uuid4
 
 from ottla.records.stream import decode_batches
 from ottla.wire.messages import alter_share_group_offsets as altering
@@ -126,7 +127,7 @@ class ShareSession:
         self.response: Any = None
         self._version = version
         self._target = target or group.target
-        self.member_id = group.target.name()
+        self.member_id = str(uuid4())
 
     def _call(self, kind: Any, fields: dict[str, Any]) -> list[Any]:
         identity = {"group_id": self.group.name, "member_id": self.member_id, "share_session_epoch": self.epoch}

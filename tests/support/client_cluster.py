@@ -10,7 +10,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.target import Target
 
-SETTINGS = {"group.initial.rebalance.delay.ms": "0"}
+SETTINGS = {"group.initial.rebalance.delay.ms": "0", "group.share.min.record.lock.duration.ms": "1000"}
 IN_HERE = ["confluent", "kafka_python", "aio", "faststream_"]
 FRAMEWORKS = {
     "faststream_": [

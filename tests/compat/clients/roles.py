@@ -4,6 +4,11 @@
     consume TOPIC GROUP   reports the records from the earliest, as a member of a group
     produce TOPIC         sends each line of its input as a value, and reports it when it is acknowledged
     admin TOPIC           creates a topic for each line of its input, and reports the end offset of TOPIC
+    share TOPIC GROUP MODE
+                          acknowledges each record of a share group as its value says: `accept`, `release`, `reject`,
+                          or `renew`, which renews the lock for five seconds and then accepts. It reports the record
+                          when the broker has confirmed. Only Java, librdkafka and franz-go have this role. A member
+                          asks for two records at a time, in the acquire mode `batch_optimized` or `record_limit`.
 
 A report is a line of JSON, with `offset` and `value` or with `error`. All other settings are the client's defaults.
 """
@@ -61,6 +66,9 @@ class Report(NamedTuple):
     offset: int = -1
     value: str = ""
     error: str | None = None
+    delivery_count: int = 0
+    poll_size: int = 0
+    """The number of records that a share consumer has got together with this one."""
 
 
 class Role:

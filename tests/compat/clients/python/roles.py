@@ -9,7 +9,15 @@ from typing import Any
 import aiokafka
 import aiokafka.admin
 import aiokafka.errors
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import (
+    AcknowledgeType,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    ShareConsumer,
+    TopicPartition,
+)
 from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-defined]
 from confluent_kafka.cimpl import NewTopic
 
@@ -51,6 +59,22 @@ class Librdkafka:
                 report(error=str(message.error()))
             else:
                 report(offset=message.offset(), value=(message.value() or b"").decode())
+
+    async def share(self, group: str, mode: str) -> None:
+        assert mode == "batch_optimized", "this client has no other acquire mode, and cannot renew locks"
+        settings = {"group.id": group, "share.acknowledgement.mode": "explicit", "max.poll.records": 2}
+        consumer = ShareConsumer(self._settings | settings)
+        consumer.subscribe([self._topic])
+        while True:
+            messages = consumer.poll(1)
+            for message in messages:
+                assert not message.error(), message.error()
+                value = (message.value() or b"").decode()
+                consumer.acknowledge(message, AcknowledgeType[value.upper()])
+                for error in filter(None, consumer.commit_sync().values()):
+                    raise error
+                count = message.delivery_count()
+                report(offset=message.offset(), value=value, delivery_count=count, poll_size=len(messages))
 
     async def produce(self) -> None:
         producer = Producer(self._settings)

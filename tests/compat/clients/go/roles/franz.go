@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -28,6 +29,38 @@ func (f franz) read(offset int64) {
 
 func (f franz) consume(group string) {
 	f.poll(kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group))
+}
+
+func (f franz) share(group string, mode string) {
+	onAck := func(_ *kgo.Client, results kgo.ShareAckResults) { check(results.Error()) }
+	options := []kgo.Opt{kgo.ConsumeTopics(topic), kgo.ShareGroup(group), kgo.ShareMaxRecords(2), kgo.ShareAckCallback(onAck)}
+	if mode == "record_limit" {
+		options = append(options, kgo.ShareMaxRecordsStrict())
+	}
+	consumer := f.connect(options...)
+	acknowledge := func(record *kgo.Record, status kgo.AckStatus) {
+		record.Ack(status)
+		check(consumer.FlushAcks(ctx))
+	}
+	statuses := map[string]kgo.AckStatus{
+		"accept": kgo.AckAccept, "release": kgo.AckRelease, "reject": kgo.AckReject, "renew": kgo.AckAccept,
+	}
+	for {
+		fetches := consumer.PollFetches(ctx)
+		check(fetches.Err())
+		for _, record := range fetches.Records() {
+			value := string(record.Value)
+			for renewals := 0; value == "renew" && renewals < 10; renewals++ {
+				acknowledge(record, kgo.AckRenew)
+				time.Sleep(500 * time.Millisecond)
+			}
+			acknowledge(record, statuses[value])
+			check(output.Encode(map[string]any{
+				"offset": record.Offset, "value": value,
+				"delivery_count": record.DeliveryCount(), "poll_size": fetches.NumRecords(),
+			}))
+		}
+	}
 }
 
 func (f franz) produce() operation {

@@ -35,6 +35,8 @@ func main() {
 		chosen.read(must(strconv.ParseInt(os.Args[5], 10, 64)))
 	case "consume":
 		chosen.consume(os.Args[5])
+	case "share":
+		chosen.(franz).share(os.Args[5], os.Args[6])
 	case "produce":
 		serve(chosen.produce())
 	case "admin":
