@@ -4,8 +4,9 @@
 //	load BOOTSTRAP TOPIC produce-keys MILLISECONDS VALUE_BYTES PRODUCERS
 //	load BOOTSTRAP TOPIC fill RECORDS VALUE_BYTES
 //	load BOOTSTRAP TOPIC consume RECORDS
+//	load BOOTSTRAP TOPIC share MILLISECONDS RECORDS GROUP CONSUMERS RECORDS_PER_FETCH
 //
-// It prints the number of records that were acknowledged or received.
+// It prints the number of records that were acknowledged, received or accepted.
 package main
 
 import (
@@ -17,6 +18,8 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -84,6 +87,54 @@ func consume(topic string, expected int) (records int) {
 	return records
 }
 
+// It prints an empty line when every member has had records, and counts from then on, for the duration or until the
+// backlog is accepted. Until then the members pause between polls, so that little of the backlog is used up.
+func share(topic string, duration time.Duration, backlog int, group string, consumers int, perFetch int) int64 {
+	options := []kgo.Opt{
+		kgo.ConsumeTopics(topic), kgo.ShareGroup(group), kgo.ShareMaxRecords(int32(perFetch)),
+		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) { check(results.Error()) }),
+	}
+	running, stop := context.WithCancel(context.Background())
+	defer stop()
+	var joined, ended sync.WaitGroup
+	var accepted atomic.Int64
+	measuring, measure := context.WithCancel(context.Background())
+	joined.Add(consumers)
+	for range consumers {
+		ended.Go(func() {
+			client, hasRecords := connect(options...), sync.OnceFunc(joined.Done)
+			for running.Err() == nil {
+				fetches := client.PollFetches(running)
+				if running.Err() == nil {
+					check(fetches.Err())
+				}
+				if fetches.NumRecords() > 0 {
+					hasRecords()
+				}
+				client.MarkAcks(kgo.AckAccept)
+				if accepted.Add(int64(fetches.NumRecords())) >= int64(backlog) {
+					stop()
+				}
+				select {
+				case <-measuring.Done():
+				case <-time.After(500 * time.Millisecond):
+				}
+			}
+			if measuring.Err() == nil {
+				log.Fatal("the backlog was accepted before all members had records: use a larger one")
+			}
+			check(client.FlushAcks(context.Background()))
+		})
+	}
+	joined.Wait()
+	before := accepted.Load()
+	fmt.Println()
+	measure()
+	time.AfterFunc(duration, stop)
+	ended.Wait()
+	return accepted.Load() - before
+}
+
 func main() {
 	debug.SetGCPercent(400)
 	switch topic := os.Args[2]; os.Args[3] {
@@ -95,7 +146,10 @@ func main() {
 		fmt.Println(produceKeys(topic, time.Duration(argument(4))*time.Millisecond, argument(5), argument(6)))
 	case "consume":
 		fmt.Println(consume(topic, argument(4)))
+	case "share":
+		duration := time.Duration(argument(4)) * time.Millisecond
+		fmt.Println(share(topic, duration, argument(5), os.Args[6], argument(7), argument(8)))
 	default:
-		log.Fatalf("there is no command %s: use produce, fill, produce-keys or consume", os.Args[3])
+		log.Fatalf("there is no command %s: use produce, fill, produce-keys, consume or share", os.Args[3])
 	}
 }
