@@ -25,6 +25,7 @@ from ottla.cluster.groups.records.group_record import (
     encode_key,
     encode_value,
 )
+from ottla.cluster.groups.records.share import SHARE_KINDS
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
@@ -250,11 +251,11 @@ TARGETS: Mapping[str, Target] = {
 def seeds(name: str, rng: random.Random) -> Iterator[bytes]:
     """Yield valid inputs for a target."""
     if name == "group_record":
-        for key, value in (
-            (OffsetCommitKey(group="g", topic="t", partition=3), OffsetCommitValue(offset=7)),
-            (GroupMetadataKey(group="g"), GroupMetadataValue(protocol="range", leader="a")),
+        for record in (
+            GroupRecord(OffsetCommitKey(group="g", topic="t", partition=3), OffsetCommitValue(offset=7)),
+            GroupRecord(GroupMetadataKey(group="g"), GroupMetadataValue(protocol="range", leader="a")),
+            *(GroupRecord(key(group="g"), value()) for key, value in SHARE_KINDS),
         ):
-            record = GroupRecord(key, value)
             head = encode_key(record.key)
             yield bytes([len(head)]) + head + (encode_value(record.value) or b"")
         return

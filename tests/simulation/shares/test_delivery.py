@@ -242,7 +242,7 @@ async def test_share_groups_begin_with_their_metadata_level() -> None:
             await cluster.configure_group({"share.delivery.count.limit": "3"}),
         )
         heartbeat, fetch = await consumer.heartbeat(), await consumer.send_fetch()
-        assert heartbeat.error_code == fetch.error_code == ErrorCode.UNSUPPORTED_VERSION
+        assert (heartbeat.error_code, fetch.error_code) == (ErrorCode.INVALID_REQUEST, ErrorCode.UNSUPPORTED_VERSION)
         for message in (heartbeat.error_message, fetch.error_message, refusal and refusal.message):
             assert f"`ottla cluster raise-level {SHARE_GROUPS_LEVEL}`" in str(message)
         await cluster.change(UpdateMetadataLevel(level=SHARE_GROUPS_LEVEL))
