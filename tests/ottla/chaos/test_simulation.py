@@ -23,6 +23,7 @@ from ottla.chaos.scenario import (
     ChaosScenario,
     FaultRule,
     Guarantees,
+    ShareWorkload,
     SimulatorOptions,
     StorageWorkload,
     TransactionWorkload,
@@ -191,6 +192,31 @@ def test_transactions_hold_under_random_faults(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("transactions-random", seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation
     assert [verdict.checks[name] for name in ("G1a", "torn-transaction", "processed-twice")] == [0, 0, 0]
+
+
+def with_share_group(seed: int) -> ChaosScenario:
+    """Return a scenario in which members hold locks on some records while they complete later ones."""
+    scenario = load_scenario("random", seed=seed, seconds=12, overlap=False).with_features("share-group")
+    return replace(
+        scenario,
+        workload=Workload(partitions=1, rate=6, producers=("kafka",), consumers=(), groups=()),
+        shares=ShareWorkload(lock_seconds=2, delivery_limit=10, actions={"acknowledge": 6, "expire": 1}),
+        faults=(FaultRule(("kill",), ("leader",), 0.3),),
+        simulator=None,
+    )
+
+
+def test_a_share_group_survives_frequent_kills_of_its_leader() -> None:
+    """Only some kills come at the moment that shows a mutant, so one test has all seeds."""
+    for seed in seeds(4):
+        verdict = simulate_scenario(with_share_group(seed)).verdict
+        assert verdict.result == "pass", verdict.explanation
+
+
+def test_a_share_group_gets_only_committed_records() -> None:
+    transactions = TransactionWorkload(("kafka",), ("kafka",), 3, 1, {"commit": 2, "abort": 1})
+    verdict = simulate_scenario(replace(with_share_group(0), seconds=3, transactions=transactions, faults=())).verdict
+    assert verdict.result == "pass", verdict.explanation
 
 
 @pytest.mark.parametrize("seed", seeds(5))
