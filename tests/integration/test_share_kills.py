@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterable
 from pathlib import Path
 from statistics import median
 
@@ -9,7 +10,7 @@ import pytest
 
 from ottla.chaos.checkers.verdict import Verdict, judge_history
 from ottla.chaos.faults.nemesis import Nemesis
-from ottla.chaos.history import FaultInjected, History, ShareFetchOp, encode_events
+from ottla.chaos.history import FaultInjected, History, HistoryEvent, ShareFetchOp, encode_events
 from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario import FaultRule, ShareWorkload
 from ottla.chaos.scenario_files import load_scenario
@@ -22,13 +23,13 @@ ROLES = "leader:0", "share-coordinator", "share-group-coordinator"
 KILLS_OF_EACH = 10
 
 
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(1800)
 def test_kills_of_nodes_and_consumers_repeat_and_skip_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With `-s`, it prints the gaps. Those of the group include the producer's, because both begin with a send."""
     scenario = load_scenario(
         "share-groups",
         seed=0,
-        seconds=1000,
+        seconds=1500,
         shares=ShareWorkload(("kafka",) * 4, actions={"acknowledge": 995, "close": 1, "kill": 4}),
         faults=tuple(FaultRule(("kill",), ROLES, 2, at=number) for number in range(KILLS_OF_EACH)),
     )
@@ -38,7 +39,8 @@ def test_kills_of_nodes_and_consumers_repeat_and_skip_nothing(tmp_path: Path, mo
 
         async def wait_for_a_client_kill(_nemesis: Nemesis, _time: float) -> None:
             """Pace the faults by the clients instead of the clock, so that any host gets the same number."""
-            while client_kills(history := History(test.recorder.events)) <= len(history.faults):  # noqa: ASYNC110
+            earlier = len(test.recorder.events)
+            while not client_kills(test.recorder.events[earlier:]):  # noqa: ASYNC110
                 await asyncio.sleep(0.5)
 
         monkeypatch.setattr(Nemesis, "_wait_until", wait_for_a_client_kill)
@@ -54,12 +56,12 @@ def test_kills_of_nodes_and_consumers_repeat_and_skip_nothing(tmp_path: Path, mo
             print(f"{role} killed: the gap of {client} has p50 {median(gaps):.2f} s, at most {max(gaps):.2f} s")
     assert verdict.result == "pass", verdict.explanation
     assert Counter(fault.role for fault in verdict.faults) == dict.fromkeys(ROLES, KILLS_OF_EACH)
-    assert client_kills(history) >= len(verdict.faults)
+    assert client_kills(history.events) >= len(verdict.faults)
 
 
-def client_kills(history: History) -> int:
+def client_kills(events: Iterable[HistoryEvent]) -> int:
     """Count the processes that were killed while they had locks."""
-    return sum(fetch.error == KILLED and fetch.partition == 0 for fetch in history.of_type(ShareFetchOp))
+    return sum(isinstance(event, ShareFetchOp) and (event.error, event.partition) == (KILLED, 0) for event in events)
 
 
 def longest_gap_s(verdict: Verdict, fault: FaultInjected, client: str) -> float:

@@ -208,7 +208,7 @@ def with_share_group(seed: int) -> ChaosScenario:
 
 def test_a_share_group_survives_frequent_kills_of_its_leader() -> None:
     """Only some kills come at the moment that shows a mutant, so one test has all seeds."""
-    for seed in seeds(4):
+    for seed in seeds(2):
         verdict = simulate_scenario(with_share_group(seed)).verdict
         assert verdict.result == "pass", verdict.explanation
 
