@@ -33,7 +33,7 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 
-CONCURRENT_LOADS = 256
+LOADS_PER_STEP = 20
 
 
 class BrokerParts(Protocol):
@@ -77,7 +77,7 @@ class ShareServices:
             clock=broker.clock,
             counters=counters.shares,
             lines=lines,
-            loads=asyncio.Semaphore(CONCURRENT_LOADS),
+            load_starts=asyncio.Semaphore(LOADS_PER_STEP),
         )
         self.leaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
         states.loads = self.leaders.loads

@@ -179,10 +179,10 @@ class SharePartition:
 
     def release_member(self, member_id: str) -> None:
         """Release all locks of a member."""
-        for records in tuple(self.in_flight):
-            if records.state is ACQUIRED and records.member_id == member_id:
+        if locked := [records for records in self.in_flight if records.member_id == member_id]:
+            for records in locked:
                 self._release(records)
-        self._merge()
+            self._merge()
 
     def undo_acquire(self, acquired: Iterable[InFlight]) -> None:
         """Release records that were not delivered after all, as far as they still have these locks."""

@@ -15,6 +15,8 @@ from ottla.kraft.metadata.config_engine import INT32_MAX
 INITIAL_EPOCH, FINAL_EPOCH = 0, -1
 PARTITIONS_MAX = 10_000
 """The most partitions of one session."""
+SESSIONS_PER_CONNECTION = 16
+"""Kafka's clients open one."""
 TOTAL_SIZE_MAX = 1_000_000
 SESSION_SIZE = 100
 """A session counts as this many partitions, in addition to those that it has."""
@@ -25,11 +27,11 @@ SessionPartition = tuple[UUID, int]
 class ShareSession:
     """The session of one member."""
 
-    def __init__(self, group_id: str, member_id: str, principal: str) -> None:
+    def __init__(self, group_id: str, member_id: str, principal: str, connection: object) -> None:
         self.group_id = group_id
         self.member_id = member_id
         self.principal = principal
-        self.connection: object = None
+        self.connection = connection
         """The connection of its last request. The session ends with it."""
         self.next_epoch = INITIAL_EPOCH
         self.partitions: dict[SessionPartition, None] = {}
@@ -63,6 +65,11 @@ class ShareSessions:
         """
         key = session.group_id, session.member_id
         _check_size(session, len(partitions))
+        neighbors = {other_key for other_key, other in self._sessions.items() if other.connection is session.connection}
+        if len(neighbors - {key}) >= SESSIONS_PER_CONNECTION:
+            raise ShareSessionLimitReachedError(
+                f"this connection has {SESSIONS_PER_CONNECTION} share sessions: close one, or use another connection"
+            )
         if key in self._sessions:
             self.close(self._sessions[key])
         size = SESSION_SIZE + len(partitions)

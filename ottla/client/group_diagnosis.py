@@ -221,10 +221,7 @@ def _unread(group: GroupFacts) -> Iterable[str]:
 
 def _share_partitions(group: GroupFacts) -> Iterable[str]:
     if unknown := [partition for partition in group.partitions if partition.committed < 0 <= partition.leader]:
-        yield (
-            f"The start offset of {_named(unknown)} is unavailable. If a reset or deletion has failed, repeat it; "
-            "otherwise see `ottla cluster check`."
-        )
+        yield f"The start offset of {_named(unknown)} is unavailable: see `ottla cluster check`."
     member_counts = group.member_counts
     unread = [partition for partition in group.partitions if partition.lag and not member_counts[partition.where]]
     if unread and group.members:

@@ -116,7 +116,7 @@ class ShareGroupStatePartitionMetadataValue(_Value):
     initializing_topics: tuple[TopicPartitionsInfo, ...] = ()
     initialized_topics: tuple[TopicPartitionsInfo, ...] = ()
     deleting_topics: tuple[int, ...] = ()
-    """Always empty: a partition is initializing until its state is deleted."""
+    """Always empty: a partition is in both other lists while its state is deleted."""
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("initializing_topics", "struct", 0, 0, array=True, item=TopicPartitionsInfo),

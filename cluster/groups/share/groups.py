@@ -36,9 +36,11 @@ from ottla.wire.messages.share_group_heartbeat import (
 )
 
 JOINING, LEAVING = 0, -1
-MEMBER_ID_MAX, GROUP_ID_BYTES_MAX = 36, 1_000
+MEMBER_ID_MAX, GROUP_ID_BYTES_MAX, NAME_MAX = 36, 1_000, 255
 TOPICS_MAX = 1_000
 """The most topics in a member's subscription."""
+SUBSCRIPTIONS_MAX = 20_000
+"""The most topics in the subscriptions of all members of a group together. Each assignment looks at them."""
 GROUPS_MAX = 10_000
 """The most share groups of one coordinator. They never expire, because a new start position could skip records."""
 RETRY_MS = 1_000
@@ -191,6 +193,12 @@ class ShareGroups:
         )
         if subscription != old:
             state = state.with_member(request.member_id, member._replace(subscription=subscription))
+            count = sum(len(other.subscription.subscribed_topic_names) for other in state.members.values())
+            if count > SUBSCRIPTIONS_MAX:
+                raise GroupMaxSizeReachedError(
+                    f"the members of group {request.group_id} would subscribe to {count} topics together, but the "
+                    f"most is {SUBSCRIPTIONS_MAX}: divide the topics among several groups"
+                )
         elif self.groups[request.group_id].checked_topics is self._context.topics:
             return state
         return state.following(self._context.topics, state.subscribed_topics())
@@ -221,11 +229,11 @@ class ShareGroups:
         state = self.current(group_id, may_create=True)
         _check_empty(group_id, state)
         topics = self._context.topics
-        state = state.following(topics, filter(None, map(topics.name, partitions)))
+        state = state.following(topics, set(filter(None, map(topics.name, partitions))))
         return self.store(group_id, state.marked(partitions, is_initialized=False), step)
 
     def forget_topics(self, group_id: str, topic_ids: Collection[UUID], step: GroupStep) -> GroupStep:
-        """Forget topics whose states were deleted. A member that has joined meanwhile adds them again."""
+        """Forget topics whose states were deleted."""
         state = self.current(group_id)
         self.groups[group_id].checked_topics = None
         remaining = {topic_id: topic for topic_id, topic in state.topics.items() if topic_id not in topic_ids}
@@ -319,6 +327,8 @@ def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
         raise InvalidGroupRequestError("the first heartbeat must contain a subscription")
     if request.rack_id == "":
         raise InvalidGroupRequestError("rack_id is empty: leave it out instead")
+    if (length := max(map(len, (request.rack_id or "", *names)))) > NAME_MAX:
+        raise InvalidGroupRequestError(f"a topic or rack has a name of {length} characters; the most is {NAME_MAX}")
     if len(names) > TOPICS_MAX:
         raise InvalidGroupRequestError(f"a subscription to {len(names)} topics; the most is {TOPICS_MAX}")
 

@@ -1,7 +1,7 @@
 """The state of a share group as an immutable value, its assignor, and the records that store it."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 from uuid import UUID
 
@@ -29,13 +29,19 @@ NEW_MEMBER = ShareMember(stored.ShareGroupMemberMetadataValue(), stored.ShareGro
 
 
 class GroupTopic(NamedTuple):
-    """The share-partitions of a group in one topic."""
+    """The share-partitions of a group in one topic. A deleted topic has none."""
 
     name: str
     initializing: frozenset[int] = frozenset()
-    """These may have a state or not. No member gets them."""
+    """Their states are being created, reset or deleted. No member gets them."""
     initialized: frozenset[int] = frozenset()
-    """These have a start offset: the stored one, or else the start of the log."""
+    """These have a start offset: the stored one, or else the start of the log. They stay here during a reset or a
+    deletion, so that the group skips nothing if that is interrupted."""
+
+    @property
+    def partitions(self) -> frozenset[int]:
+        """All partitions that may have a state."""
+        return self.initializing | self.initialized
 
 
 class ShareGroupState(Struct, frozen=True):
@@ -71,22 +77,32 @@ class ShareGroupState(Struct, frozen=True):
         """Return the state with other share-partitions."""
         return self if topics == self.topics else ShareGroupState(self.epoch + 1, self.members, topics)
 
-    def following(self, existing: TopicsSnapshot, names: Iterable[str]) -> "ShareGroupState":
-        """Return the state with all partitions of the named topics, and without deleted topics.
+    def following(self, existing: TopicsSnapshot, names: Collection[str]) -> "ShareGroupState":
+        """Return the state with all partitions of the named topics, and without those of deleted topics.
 
-        A partition that is added to a topic that the group reads starts at its first record, so none is skipped.
+        Once the group reads a topic, it skips nothing under that name. So partitions that are added start at their
+        first record, and so do those of a topic that is created again or restored.
         """
-        topics = {key: topic for key, topic in self.topics.items() if existing.topic_id(topic.name) == key}
-        for name in sorted(names):
-            if (image := existing.by_name.get(name)) is not None:
-                topic = topics.get(image.topic_id, GroupTopic(name))
-                if len(topic.initializing) + len(topic.initialized) < len(image.partitions):
-                    added = frozenset(image.partitions) - topic.initializing - topic.initialized
-                    topics[image.topic_id] = (
-                        topic._replace(initialized=topic.initialized | added)
-                        if topic.initialized
-                        else topic._replace(initializing=topic.initializing | added)
-                    )
+        read = {topic.name for topic in self.topics.values() if topic.initialized or not topic.initializing}
+        topics = {}
+        for topic_id, topic in self.topics.items():
+            if existing.topic_id(topic.name) == topic_id:
+                topics[topic_id] = topic
+            elif topic.name in names:
+                if topic.name not in existing.by_name:
+                    topics[topic_id] = GroupTopic(topic.name)
+            elif not self.members:
+                topics[topic_id] = GroupTopic(topic.name)
+        for name in sorted(existing.by_name.keys() & names):
+            image = existing.by_name[name]
+            topic = topics.get(image.topic_id, GroupTopic(name))
+            if len(topic.initialized) < len(image.partitions):
+                added = frozenset(image.partitions) - topic.partitions
+                topics[image.topic_id] = (
+                    topic._replace(initialized=topic.initialized | added)
+                    if name in read
+                    else topic._replace(initializing=topic.initializing | added)
+                )
         return self.with_topics(topics)
 
     def marked(self, partitions: SharePartitions, *, is_initialized: bool) -> "ShareGroupState":
@@ -94,10 +110,12 @@ class ShareGroupState(Struct, frozen=True):
         topics = dict(self.topics)
         for topic_id, numbers in partitions.items():
             if (topic := topics.get(topic_id)) is not None:
-                known = topic.initializing | topic.initialized
-                moved = known.intersection(numbers)
-                initialized = topic.initialized | moved if is_initialized else topic.initialized - moved
-                topics[topic_id] = GroupTopic(topic.name, known - initialized, initialized)
+                known = topic.partitions.intersection(numbers)
+                topics[topic_id] = (
+                    GroupTopic(topic.name, topic.initializing - known, topic.initialized | known)
+                    if is_initialized
+                    else topic._replace(initializing=topic.initializing | known)
+                )
         return self.with_topics(topics)
 
     def initializing(self, member_id: str) -> dict[UUID, frozenset[int]]:
@@ -122,8 +140,8 @@ class ShareGroupState(Struct, frozen=True):
                 earlier.update(other.subscription.subscribed_topic_names)
         names, assignment = frozenset(self.members[member_id].subscription.subscribed_topic_names), []
         for topic_id, topic in self.topics.items():
-            if topic.initialized and topic.name in names:
-                rank, count, partitions = earlier[topic.name], subscribers[topic.name], sorted(topic.initialized)
+            if topic.name in names and (partitions := sorted(topic.initialized - topic.initializing)):
+                rank, count = earlier[topic.name], subscribers[topic.name]
                 first, last = rank * len(partitions) // count, ((rank + 1) * len(partitions) - 1) // count
                 assignment.append(TopicPartitions(topic_id=topic_id, partitions=tuple(partitions[first : last + 1])))
         return tuple(assignment)
@@ -171,13 +189,12 @@ def _encoded_topics(topics: Mapping[UUID, GroupTopic]) -> stored.ShareGroupState
         return tuple(
             stored.TopicPartitionsInfo(topic_id=key, topic_name=topics[key].name, partitions=tuple(sorted(numbers)))
             for key, numbers in partitions.items()
-            if numbers
         )
 
     if not topics:
         return None
     return stored.ShareGroupStatePartitionMetadataValue(
-        initializing_topics=listed({key: topic.initializing for key, topic in topics.items()}),
+        initializing_topics=listed({key: topic.initializing for key, topic in topics.items() if topic.initializing}),
         initialized_topics=listed({key: topic.initialized for key, topic in topics.items()}),
     )
 

@@ -70,7 +70,7 @@ async def fetch_start_offsets(
             complete_count=offsets.complete_count,
         )
 
-    listed = groups.partitions(group_id) if partitions is None else partitions
+    listed = results if partitions is None else partitions
     return pb.FetchOffsetsResponse(offsets=await collect_in_pieces(map(start_offset, listed)))
 
 

@@ -9,6 +9,8 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.settings_source import GroupSettingsSource
+from ottla.cluster.security.authorization.authorizer import AuthorizationError
+from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.send_budget import Reservation
@@ -112,7 +114,7 @@ class ShareFetchService:
         if request.session_epoch == INITIAL_EPOCH:
             if acknowledging:
                 raise InvalidShareRequestError("the first ShareFetch of a session must not have acknowledgements")
-            session = ShareSession(request.group_id, request.member_id, caller.principal)
+            session = ShareSession(request.group_id, request.member_id, caller.principal, request.connection)
             self.sessions.open(session, request.acknowledgements, self._settings.current().share_max_sessions)
         else:
             session = self.sessions.find(request.group_id, request.member_id, request.session_epoch)
@@ -150,7 +152,13 @@ class ShareFetchService:
         topic = self._metadata.image.topics_by_id.get(topic_id)
         if topic is None:
             raise UnknownTopicIdError(f"no topic has the id {topic_id}")
-        replica = self._partitions.find(caller, "ShareFetch", topic.name, index)
+        try:
+            replica = self._partitions.find(caller, "ShareFetch", topic.name, index)
+        except AuthorizationError:
+            # The caller may have no right to know the name.
+            raise AuthorizationError(
+                TOPIC, f"{caller.principal} may not READ the topic with the id {topic_id}"
+            ) from None
         return self._leaders.open(SharePartitionKey(group_id, topic_id, index), replica)
 
     async def _acknowledge(

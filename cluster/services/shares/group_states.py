@@ -51,6 +51,8 @@ class GroupStates:
         self._rng = rng
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         self._changes: dict[SharePartitionKey, tuple[GroupShard, Intent]] = {}
+        self.deleting: set[str] = set()
+        """The groups whose states are being deleted. No member may join, or the deletion would be refused halfway."""
 
     async def handle_rpc(self, request: AskIntent) -> Intent:
         """Tell a leader what to do with a state that it has read."""
@@ -114,26 +116,39 @@ class GroupStates:
         """
         shard = self._coordinators.shard(group_id)
         async with self._locks.setdefault(group_id, asyncio.Lock()):
-            partitions = {
-                topic_id: topic.initializing | topic.initialized
-                for topic_id, topic in shard.require_loaded().share_groups(group_id).current(group_id).topics.items()
-                if topic_ids is None or topic_id in topic_ids
-            }
-            await _store(shard, BeginChange(group_id, partitions))
-            results = await self._change(shard, dict.fromkeys(keys_of(group_id, partitions), Intent(Action.DELETE)))
-            # The share coordinators delete the states of deleted topics.
-            errors = {
-                key.topic_id: result
-                for key, result in results.items()
-                if isinstance(result, OttlaError) and key.topic_id in self._metadata_view.image.topics_by_id
-            }
-            await _store(shard, StatesDeleted(group_id, partitions.keys() - errors.keys()))
-        return errors
+            topics = shard.require_loaded().share_groups(group_id).current(group_id).topics
+            topics = {key: topic for key, topic in topics.items() if topic_ids is None or key in topic_ids}
+            partitions = {topic_id: topic.partitions for topic_id, topic in topics.items()}
+            initialized = keys_of(group_id, {topic_id: topic.initialized for topic_id, topic in topics.items()})
+            self.deleting.add(group_id)
+            try:
+                await _store(shard, BeginChange(group_id, partitions))
+                # A partition without a leader is found before anything is deleted.
+                if not (errors := self._failed_topics(await self.describe(initialized))):
+                    intents = dict.fromkeys(keys_of(group_id, partitions), Intent(Action.DELETE))
+                    errors = self._failed_topics(await self._change(shard, intents))
+                    await _store(shard, StatesDeleted(group_id, partitions.keys() - errors.keys()))
+                    return errors
+            finally:
+                self.deleting.remove(group_id)
+        unchanged = CoordinatorNotAvailableError("a partition of another topic is not available: try again")
+        return dict.fromkeys(partitions, unchanged) | errors
+
+    def _failed_topics(self, results: Results) -> dict[UUID, OttlaError]:
+        """Return an error of each topic that exists. The share coordinators delete the states of the others."""
+        return {
+            key.topic_id: result
+            for key, result in results.items()
+            if isinstance(result, OttlaError) and key.topic_id in self._metadata_view.image.topics_by_id
+        }
 
     async def delete_all(self, group_id: str) -> None:
-        """Delete all states of a group, before the group itself. Raises the errors of `delete`, and the first one."""
-        for error in (await self.delete(group_id)).values():
-            raise error
+        """Delete all states of a group, before the group itself. Raises the errors of `delete`."""
+        if await self.delete(group_id):
+            # The caller may have no right to know the topics.
+            raise CoordinatorNotAvailableError(
+                f"share group {group_id} has an unavailable partition: see `ottla cluster check`, and try again"
+            )
 
     async def _change(self, shard: GroupShard, intents: Mapping[SharePartitionKey, Intent]) -> Results:
         results: Results = {}

@@ -2,10 +2,11 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.groups.errors import GroupIdNotFoundError
+from ottla.cluster.groups.errors import GroupIdNotFoundError, InvalidGroupRequestError
 from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.share.state import NO_GROUP, ShareGroupState
@@ -58,6 +59,13 @@ class ShareGroupService:
         rights = self.rights(caller, "ShareGroupHeartbeat")
         if (error := await rights.first_denial(TOPIC, request.subscribed_topic_names or ())) is not None:
             raise error
+        if (
+            request.group_id in self._states.deleting
+            and request.member_id not in self._committed(request.group_id).members
+        ):
+            raise CoordinatorLoadInProgressError(
+                f"offsets of share group {request.group_id} are being deleted: try again"
+            )
         shard = self._coordinators.shard(request.group_id)
         answer = await shard.call(ShareHeartbeat(request, client, may_initialize=True))
         if not isinstance(answer, ShareGroupHeartbeatResponse):
@@ -75,12 +83,12 @@ class ShareGroupService:
         return group_id in self._coordinators.shard(group_id).require_loaded().groups.share.groups
 
     def partitions(self, group_id: str) -> list[OffsetPartition]:
-        """Return a group's partitions, including those whose reset or deletion has failed, without checking rights."""
+        """Return the partitions in which a group has a start offset, without checking rights."""
         return [
             OffsetPartition(topic.name, number)
             for topic_id, topic in self._committed(group_id).topics.items()
             if topic_id in self._metadata.image.topics_by_id
-            for number in sorted(topic.initializing | topic.initialized)
+            for number in sorted(topic.initialized)
         ]
 
     async def describe(self, caller: Caller, group_id: str) -> ShareGroupState:
@@ -130,6 +138,10 @@ class ShareGroupService:
                 topic = self._topic(rights, partition.topic)
                 if partition.partition not in topic.partitions:
                     raise UnknownTopicOrPartitionError(f"there is no partition {topic.name}-{partition.partition}")
+                if offsets[partition] < -1:
+                    raise InvalidGroupRequestError(
+                        f"start offset {offsets[partition]}: use an offset, or -1 for share.auto.offset.reset"
+                    )
                 known[SharePartitionKey(group_id, topic.topic_id, partition.partition)] = partition
             except OttlaError as error:
                 errors[partition] = error.with_traceback(None)

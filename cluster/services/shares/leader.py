@@ -54,8 +54,8 @@ class LeaderDependencies(NamedTuple):
     clock: Clock
     counters: ShareCounters
     lines: RateLimitedLogger
-    loads: asyncio.Semaphore
-    """Limits the concurrent loads, because thousands of share-partitions may begin at once."""
+    load_starts: asyncio.Semaphore
+    """Limits the loads that begin in one iteration of the event loop: one request may need thousands."""
 
 
 class SharePartitionLeader:
@@ -138,12 +138,13 @@ class SharePartitionLeader:
         """Load the state and serve, until it is idle or another leader has changed it. Cancel it after `close`."""
         self.partition.on_commit.add(self.on_change.run)
         try:
-            async with self._node.loads:
-                await retry_with_backoff(
-                    lambda _: self._load(has_change=has_change),
-                    WRITE_TIMEOUT_S,
-                    retry_on=(ErrorCode.FENCED_STATE_EPOCH, ErrorCode.OFFSET_NOT_AVAILABLE),
-                )
+            async with self._node.load_starts:
+                await asyncio.sleep(0)
+            await retry_with_backoff(
+                lambda _: self._load(has_change=has_change),
+                WRITE_TIMEOUT_S,
+                retry_on=(ErrorCode.FENCED_STATE_EPOCH, ErrorCode.OFFSET_NOT_AVAILABLE),
+            )
             self.loaded.set_result(None)
             await self._serve()
             self.close(self._unknown())
@@ -187,7 +188,7 @@ class SharePartitionLeader:
         else:
             records = SharePartition(self._settings, snapshot.start_offset, snapshot.batches)
             if snapshot.leader_epoch < self.leader_epoch:
-                self._check_truncation(records, snapshot.leader_epoch)
+                self._check_truncation(records, snapshot)
         records.log_start_moved(self.partition.start_offset)
         created_wall_ms = node.clock.wall_ms() if snapshot is None else snapshot.created_wall_ms
         write, _ = self._write_request(records, state.version, created_wall_ms)
@@ -202,7 +203,7 @@ class SharePartitionLeader:
 
     async def _start_offset(self, intent: Intent) -> int:
         if intent.start_offset >= 0:
-            return intent.start_offset
+            return min(intent.start_offset, self.partition.log.log_end_offset)
         settings, offsets, partition = self._settings, self._node.offsets, self.partition
         if intent.action is Action.RESUME or settings.auto_offset_reset == "earliest":
             return partition.start_offset
@@ -218,13 +219,17 @@ class SharePartitionLeader:
             raise start.error
         return start.offset if start.offset >= 0 else end.offset
 
-    def _check_truncation(self, records: SharePartition, stored_epoch: int) -> None:
+    def _check_truncation(self, records: SharePartition, snapshot: ShareSnapshot) -> None:
         """Deliver the records that have replaced lost ones, as a consumer does after KIP-320."""
-        end_offset = self.partition.log.end_offset_for_epoch(stored_epoch).end_offset
-        if self.leader_epoch - stored_epoch > LEADER_EPOCHS // 2:
-            # The state is from before a restore. A tiered log forgets where that was, as its local segments go.
-            for topic, number, restored_end in self._node.metadata_view.image.restore.ends:
-                if (topic, number) == (self.partition.topic, self.key.partition):
+        partition, restore = self.partition, self._node.metadata_view.image.restore
+        end_offset = partition.log.end_offset_for_epoch(snapshot.leader_epoch).end_offset
+        # A tiered log forgets where old epochs have ended, as its local segments are deleted.
+        if partition.unclean_epoch > snapshot.leader_epoch and partition.log.epoch_at(end_offset - 1) < 0:
+            end_offset = partition.start_offset
+        has_new_epochs = self.leader_epoch - snapshot.leader_epoch > LEADER_EPOCHS // 2
+        if has_new_epochs and snapshot.written_wall_ms < restore.completed_ms:
+            for topic, number, restored_end in restore.ends:
+                if (topic, number) == (partition.topic, self.key.partition):
                     end_offset = min(end_offset, restored_end)
         if 0 <= end_offset < records.end_offset:
             self._log(logging.WARNING, "share group was beyond the log", was=records.end_offset, now=end_offset)

@@ -3,14 +3,18 @@
 import asyncio
 from collections.abc import Iterator
 
+from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownTopicOrPartitionError
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.services.shares.leader import LeaderDependencies, SharePartitionLeader
+from ottla.cluster.services.shares.leader import LeaderDependencies, Outcome, SharePartitionLeader
 from ottla.cluster.services.shares.messages import LOAD_SHARE_PARTITION, LoadSharePartition, SharePartitionOffsets
 from ottla.cluster.shares.records import SharePartitionKey
+
+LOADS_MAX = 20_000
+"""The most share-partitions that are loading. A client can invent their groups."""
 
 
 class SharePartitionLeaders:
@@ -23,6 +27,7 @@ class SharePartitionLeaders:
         self._node = node
         self._leaders: dict[SharePartitionKey, tuple[SharePartitionLeader, asyncio.Task[None]]] = {}
         self._tasks: asyncio.TaskGroup | None = None
+        self._loading: set[Outcome] = set()
 
     async def run_leaders(self) -> None:
         """Run the share-partitions until cancelled."""
@@ -47,7 +52,7 @@ class SharePartitionLeaders:
                 self._close(leader, error.with_traceback(None))
 
     def open(self, key: SharePartitionKey, partition: Partition, *, has_change: bool = False) -> SharePartitionLeader:
-        """Return the share-partition of a key, which may still be loading. Raises NotLeaderOrFollowerError."""
+        """Return the share-partition of a key, which may still be loading. Raises retriable errors."""
         leader_epoch = partition.leader().leader_epoch
         if partition.identity.topic_id != key.topic_id:
             raise UnknownTopicOrPartitionError(f"{partition.name} belongs to another topic with the same name")
@@ -59,7 +64,11 @@ class SharePartitionLeaders:
             self._close(leader, NotLeaderOrFollowerError(f"the share state of {partition.name} is loaded again"))
         if self._tasks is None:
             raise NotLeaderOrFollowerError(f"this node is starting or stopping, so it does not serve {partition.name}")
+        if len(self._loading) >= LOADS_MAX:
+            raise CoordinatorLoadInProgressError(f"this node is loading {LOADS_MAX} share-partitions: try again")
         leader = SharePartitionLeader(key, partition, self._node)
+        self._loading.add(leader.loaded)
+        leader.loaded.add_done_callback(self._loading.discard)
         self._leaders[key] = leader, self._tasks.create_task(self._run(leader, has_change=has_change))
         return leader
 

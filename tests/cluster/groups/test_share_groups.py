@@ -17,6 +17,7 @@ from ottla.cluster.groups.errors import FencedMemberEpochError, GroupIdNotFoundE
 from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.records.share import ShareGroupMemberMetadataValue
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
+from ottla.cluster.groups.share import groups
 from ottla.cluster.groups.share.state import NEW_MEMBER, GroupTopic, ShareGroupState
 from ottla.cluster.groups.share_requests import ShareHeartbeat
 from ottla.cluster.groups.step import GroupStep
@@ -114,3 +115,12 @@ def test_a_share_group_takes_no_committed_offsets(producer: ProducerIdAndEpoch |
     request = OffsetCommitRequest(group_id="g", generation_id_or_member_epoch=-1)
     with pytest.raises(GroupIdNotFoundError, match="is a share group"):
         harness.coordinator.commit("g", {}, request, NOW, producer)
+
+
+def test_the_subscriptions_of_a_group_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(groups, "SUBSCRIPTIONS_MAX", 2)
+    harness = Harness()
+    for member_id in "aba":
+        harness.heartbeat(member_id)
+    with pytest.raises(GroupMaxSizeReachedError, match="subscribe to 3 topics"):
+        harness.heartbeat("c")

@@ -9,13 +9,13 @@ from ottla.cluster.shares.errors import (
     ShareSessionLimitReachedError,
     ShareSessionNotFoundError,
 )
-from ottla.cluster.shares.sessions import PARTITIONS_MAX, ShareSession, ShareSessions
+from ottla.cluster.shares.sessions import PARTITIONS_MAX, SESSIONS_PER_CONNECTION, ShareSession, ShareSessions
 
 FIRST, SECOND = (UUID(int=1), 0), (UUID(int=1), 1)
 
 
 def opened(sessions: ShareSessions, member_id: str, principal: str = "User:a", max_sessions: int = 10) -> ShareSession:
-    session = ShareSession("g", member_id, principal)
+    session = ShareSession("g", member_id, principal, object())
     sessions.open(session, [FIRST], max_sessions)
     return session
 
@@ -54,3 +54,11 @@ def test_one_principal_cannot_keep_the_others_out() -> None:
         opened(sessions, "another", "User:hostile")
     opened(sessions, "a")
     assert [session.is_open for session in hostile] == [False] + [True] * 9
+
+
+def test_one_connection_cannot_take_all_sessions() -> None:
+    sessions, connection = ShareSessions(), object()
+    for number in (*range(SESSIONS_PER_CONNECTION), 0):
+        sessions.open(ShareSession("g", str(number), "User:a", connection), [], 2_000)
+    with pytest.raises(ShareSessionLimitReachedError, match="use another connection"):
+        sessions.open(ShareSession("g", "another", "User:a", connection), [], 2_000)

@@ -18,7 +18,7 @@ from ottla.kraft.metadata.requests import (
     QuotaAlteration,
     UpdateMetadataLevel,
 )
-from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_cluster import until
 from tests.simulation.brokers import TOPIC
@@ -169,13 +169,18 @@ async def test_a_partition_that_is_added_later_is_read_from_its_first_record() -
         assert await consumer.drain() == {0: 1, 1: 1}
 
 
-async def test_a_topic_with_the_name_of_a_deleted_one_has_a_new_state() -> None:
+@pytest.mark.parametrize("sees_the_deletion", [False, True])
+async def test_a_topic_with_the_name_of_a_deleted_one_is_read_from_its_first_record(sees_the_deletion: bool) -> None:
     async with share_cluster() as cluster:
-        await cluster.configure_group({"share.auto.offset.reset": "earliest"})
         consumer = await RawShareConsumer(cluster).join()
         await cluster.produce(3)
         assert len(await consumer.drain()) == 3
         await cluster.change(DeleteTopics(names=(TOPIC,)))
+        if sees_the_deletion:
+            await consumer.heartbeat()
+            assert consumer.assigned == []
+            await cluster.kill(node_id := cluster.leader(OFFSETS_TOPIC).node_id)
+            await cluster.start(node_id)
         await cluster.create({})
         await cluster.produce(2)
         await consumer.heartbeat()
@@ -257,3 +262,11 @@ async def test_an_idle_share_partition_leaves_the_memory() -> None:
         leaders = cluster.leader(TOPIC).shares.leaders
         await until(lambda: not list(leaders.all_leaders()), 3 * IDLE_MS / 1000, "the end of the share-partition")
         assert await consumer.drain() == {0: 2, 1: 1}
+
+
+async def test_a_reset_beyond_the_log_skips_no_later_record() -> None:
+    async with share_cluster() as cluster:
+        await cluster.produce(3)
+        assert (await cluster.reset(-2), await cluster.reset(100)) == (ErrorCode.INVALID_REQUEST, ErrorCode.NONE)
+        await cluster.produce(2)
+        assert await (await RawShareConsumer(cluster).join()).drain() == {3: 1, 4: 1}

@@ -12,13 +12,18 @@ from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.groups.share_requests import StatesDeleted
 from ottla.cluster.object_storage.backups.consistent_cut import STEPS
+from ottla.cluster.services.offsets import OffsetQuery
+from ottla.cluster.services.shares.group_states import GroupStates
 from ottla.cluster.services.shares.messages import LoadSharePartition
 from ottla.cluster.shares.coordinator import WriteState
 from ottla.cluster.shares.records import SharePartitionKey
 from ottla.errors import ErrorCode
+from ottla.kraft import recovery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.kraft.store import RaftStore
 from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_cluster import until
 from tests.simulation.brokers import TOPIC
@@ -193,21 +198,28 @@ async def test_a_waiting_fetch_learns_of_the_new_leader_at_once() -> None:
         assert [endpoint.node_id for endpoint in waiting.result().node_endpoints] == replicas[:1]
 
 
-async def test_records_that_replace_lost_ones_after_an_unclean_election_are_delivered() -> None:
-    async with share_cluster(partitions=0) as cluster:
-        settings = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
+@pytest.mark.parametrize(("configs", "first_offset"), [({}, 1), (TIERED, 0)], ids=["local", "tiered"])
+async def test_records_that_replace_lost_ones_after_an_unclean_election_are_delivered(
+    configs: dict[str, str], first_offset: int
+) -> None:
+    """The tiered log no longer knows where the election was, so the group gets all of it."""
+    async with share_cluster(partitions=0, stores=SimObjectStores(Random(1)) if configs else None) as cluster:
+        settings = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1", **configs}
         await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2),), configs=settings),)))
         consumer = await RawShareConsumer(cluster).join()
         await cluster.produce(1)
         await cluster.kill(2)
         await cluster.produce(3)
-        assert len(await consumer.drain()) == 4
+        assert len(await consumer.fetch(max_wait_ms=5_000) | await consumer.fetch()) == 4
+        assert not await consumer.acknowledge(ACCEPT, *range(4))
         cluster.pause(1)
         await cluster.start(2)
         await cluster.kill(1)
         await until(lambda: cluster.leader(TOPIC).node_id == 2, LIMIT_S, "the unclean election")
-        await cluster.produce(5)
-        assert list(await consumer.drain()) == [1, 2, 3, 4, 5]
+        await cluster.fill(range(1, 41))
+        if configs:
+            await until(lambda: cluster.replica().log.local_start_offset > 4, LIMIT_S, "the deletion of segments")
+        assert list(await consumer.drain()) == list(range(first_offset, 41))
 
 
 async def test_a_lost_state_repeats_records_and_skips_none() -> None:
@@ -262,3 +274,81 @@ async def test_a_group_that_is_beyond_a_partial_restore_point_gets_the_new_recor
             replica = cluster.replica()
             await until(lambda: replica.log.local_start_offset > 6, LIMIT_S, "the deletion of local segments")
         assert list(await (await RawShareConsumer(cluster).join()).drain()) == list(range(4, 60))
+
+
+async def test_a_metadata_recovery_long_after_a_partial_restore_repeats_nothing() -> None:
+    async with share_cluster(partitions=0, stores=SimObjectStores(Random(1))) as source:
+        await source.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((3,),)),)))
+        await source.fill(range(4))
+        await source.back_up()
+        await source.kill(3)
+        assert (await source.back_up()).incomplete_partitions == 1
+    async with share_cluster(partitions=0, seed=2, stores=source.stores) as cluster:
+        await cluster.restore(partial=True)
+        await cluster.offset_of(OffsetQuery.LATEST)
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.fill(range(4, 8))
+        assert len(await consumer.drain()) == 4
+        survivor = cluster.node(node_id := cluster.leader(TOPIC).node_id)
+        await cluster.kill(*cluster.ids)
+        store = await RaftStore.open(survivor.disk)
+        await recovery.continue_as_only_voter(store, node_id, survivor.address, cluster.stream("recovery"))
+        await store.close()
+        await cluster.start(node_id)
+        for other in set(cluster.ids) - {node_id}:
+            await cluster.node(other).lose_folder()
+            await cluster.start(other)
+        await until(cluster.is_whole, LIMIT_S, "three voters")
+        assert await consumer.drain() == {}
+
+
+async def test_a_deletion_that_finds_a_partition_offline_changes_nothing() -> None:
+    async with share_cluster(partitions=0) as cluster:
+        await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1,), (2,))),)))
+        await cluster.produce(1)
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(2)
+        await consumer.leave()
+        await cluster.kill(2)
+        await until(lambda: cluster.broker.image.brokers[2].fenced, LIMIT_S, "the failure")
+        assert await cluster.delete_group() == ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert await (await consumer.join()).drain() == {1: 1, 2: 1}
+
+
+async def test_a_group_whose_deletion_was_interrupted_skips_nothing() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(2)
+        await consumer.leave()
+        with patch.object(StatesDeleted, "decide", side_effect=CoordinatorNotAvailableError("its disk is full")):
+            assert await cluster.delete_group() == ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert cluster.stored_keys() == []
+        await cluster.restart_all()
+        assert await (await consumer.join()).drain() == {0: 1, 1: 1}
+
+
+async def test_a_member_that_joins_during_a_deletion_joins_a_new_group() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await consumer.leave()
+        group = cluster.leader(OFFSETS_TOPIC).coordinators.shard(GROUP).machine.groups.share.groups[GROUP]
+        async with asyncio.TaskGroup() as tasks:
+            deletion = tasks.create_task(cluster.delete_group())
+            while not group.pending:  # noqa: ASYNC110 - `until` would miss this moment
+                await asyncio.sleep(0.0001)
+            await consumer.join()
+        assert deletion.result() == ErrorCode.NONE
+        await cluster.produce(1)
+        assert await consumer.drain() == {0: 1}
+
+
+async def test_a_hanging_group_coordinator_does_not_delay_the_states_that_exist() -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(1)
+        await cluster.move_leader(*sorted(cluster.ids, key=lambda node_id: node_id == cluster.leader(TOPIC).node_id))
+        leaders, replica = cluster.leader(TOPIC).shares.leaders, cluster.replica()
+        with patch.object(GroupStates, "handle_rpc", lambda *_: asyncio.Event().wait()):
+            for number in range(300):
+                leaders.open(SharePartitionKey(f"invented-{number}", cluster.topic_id, 0), replica)
+            assert await consumer.fetch() == {0: 1}

@@ -154,13 +154,15 @@ async def test_a_failed_reset_can_be_repeated_and_skips_nothing(monkeypatch: pyt
 
     async with operated() as (cluster, admin, consumer):
         await consumer.leave()
+        before = await cluster.offsets()
         with monkeypatch.context() as patch:
             patch.setattr(leader.SharePartitionLeader, "_load", fail)
             with pytest.raises(BrokerError, match="injected"):
                 await reset(cluster, Scenario.EARLIEST)
-        assert "If a reset or deletion has failed" in diagnose(await survey(admin, GROUP, cluster.wall_ms()))[-1]
-        with pytest.raises(ClientError, match="is unavailable"):
-            await reset(cluster, Scenario.CURRENT)
+            assert "is unavailable" in diagnose(await survey(admin, GROUP, cluster.wall_ms()))[-1]
+            with pytest.raises(ClientError, match="is unavailable"):
+                await reset(cluster, Scenario.CURRENT)
+        assert await cluster.offsets() == before
         await reset(cluster, Scenario.EARLIEST)
         assert await cluster.offsets() == {0: (0, 10), 1: (0, 0)}
 

@@ -61,7 +61,7 @@ class KafkaShareGroups:
     async def describe(self, client: Client, request: ShareGroupDescribeRequest) -> ShareGroupDescribeResponse:
         """Answer ShareGroupDescribe."""
         groups, yield_budget = [], YieldBudget()
-        for group_id in request.group_ids:
+        for group_id in dict.fromkeys(request.group_ids):
             await yield_budget.pause()
             try:
                 state = await self._groups.describe(client.caller, group_id)
@@ -102,8 +102,14 @@ class KafkaShareGroups:
     ) -> describing.DescribeShareGroupOffsetsResponse:
         """Answer DescribeShareGroupOffsets."""
         groups, yield_budget = [], YieldBudget()
+        listed: set[str] = set()
         for group in request.groups:
             await yield_budget.pause()
+            if group.topics is None:
+                # A small request must not cause a huge response.
+                if group.group_id in listed:
+                    continue
+                listed.add(group.group_id)
             response = describing.DescribeShareGroupOffsetsResponseGroup(group_id=group.group_id)
             groups.append(response)
             named = None

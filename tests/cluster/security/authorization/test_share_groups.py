@@ -84,7 +84,9 @@ async def test_an_open_session_loses_its_right_with_the_acl() -> None:
             assert not any(codes(await connection.call(request, share_fetch.ShareFetchResponse, 2)))
             await node.add_acls(deny(Operation.READ, TOPIC, "orders"))
             request = share_fetch.ShareFetchRequest(**MEMBER, max_records=1, share_session_epoch=1)
-            assert DENIED in codes(await connection.call(request, share_fetch.ShareFetchResponse, 2))
+            response = await connection.call(request, share_fetch.ShareFetchResponse, 2)
+            assert DENIED in codes(response)
+            assert "orders" not in repr(response), "the client has only named the id"
             closing_request = share_acknowledge.ShareAcknowledgeRequest(
                 **MEMBER, share_session_epoch=-1, topics=(acknowledged,)
             )
