@@ -208,10 +208,11 @@ async def test_records_that_replace_lost_ones_after_an_unclean_election_are_deli
         await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2),), configs=settings),)))
         consumer = await RawShareConsumer(cluster).join()
         await cluster.produce(1)
+        assert await consumer.drain() == {0: 1}
         await cluster.kill(2)
         await cluster.produce(3)
-        assert len(await consumer.fetch(max_wait_ms=5_000) | await consumer.fetch()) == 4
-        assert not await consumer.acknowledge(ACCEPT, *range(4))
+        assert len(await consumer.fetch(max_wait_ms=5_000)) == 3
+        assert not await consumer.acknowledge(ACCEPT, 1, 2, 3)
         cluster.pause(1)
         await cluster.start(2)
         await cluster.kill(1)
