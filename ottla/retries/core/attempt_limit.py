@@ -1,6 +1,6 @@
 """Decides which failures count towards a record's attempts, and when the record is given up."""
 
-from ottla.retries.core.attempts import OUTAGE, STORE_OUTAGE
+from ottla.retries.core.attempts import NOT_YET, OUTAGE, STORE_OUTAGE
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.key_queue import PendingRecord
 from ottla.retries.core.policy import Failure, Retry
@@ -40,6 +40,9 @@ class AttemptLimit:
             tries = item.tries.failed(now_ms, failure.reason)
             item.tries = tries._replace(excused=tries.excused + 1, how=STORE_OUTAGE)
             return
+        if 0 < item.tries.calls <= item.tries.crashes:
+            # All earlier calls have ended with their process. Successes since then say nothing about this exception.
+            item.tries = item.tries._replace(failed_ms=NOT_YET, proven=False)
         if item.tries.failed_ms < 0:
             item.successes_before = health.successes
         # A call that began before the first success is not one of the new attempts.

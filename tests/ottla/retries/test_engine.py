@@ -74,7 +74,8 @@ def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterE
     """A record is not given up for failing in an outage, or because another one killed the process: see `World`."""
     retry = copy(RETRY)
     retry.after_exhaustion, retry.attempts = after, 4
-    for seed in seeds(20):
+    # With the first seed, a record is running when its process ends, and first fails in a later outage.
+    for seed in (202612310018, *seeds(20)):
         world = World(seed, retry, deadly=rebalances == 6, outages=3)
         try:
             world.run(rebalances)
