@@ -16,7 +16,7 @@ INITIAL_EPOCH, FINAL_EPOCH = 0, -1
 PARTITIONS_MAX = 10_000
 """The most partitions of one session."""
 SESSIONS_PER_CONNECTION = 16
-"""Kafka's clients open one."""
+"""Kafka's clients open one. A further one ends the oldest."""
 TOTAL_SIZE_MAX = 1_000_000
 SESSION_SIZE = 100
 """A session counts as this many partitions, in addition to those that it has."""
@@ -65,13 +65,11 @@ class ShareSessions:
         """
         key = session.group_id, session.member_id
         _check_size(session, len(partitions))
-        neighbors = {other_key for other_key, other in self._sessions.items() if other.connection is session.connection}
-        if len(neighbors - {key}) >= SESSIONS_PER_CONNECTION:
-            raise ShareSessionLimitReachedError(
-                f"this connection has {SESSIONS_PER_CONNECTION} share sessions: close one, or use another connection"
-            )
         if key in self._sessions:
             self.close(self._sessions[key])
+        neighbors = [other for other in self._sessions.values() if other.connection is session.connection]
+        if len(neighbors) >= SESSIONS_PER_CONNECTION:
+            self._lose(neighbors[0])
         size = SESSION_SIZE + len(partitions)
         while len(self._sessions) >= max_sessions or self._sizes.total + size > TOTAL_SIZE_MAX:
             largest = self._sizes.oldest_of_largest_share()

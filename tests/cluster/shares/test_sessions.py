@@ -58,7 +58,7 @@ def test_one_principal_cannot_keep_the_others_out() -> None:
 
 def test_one_connection_cannot_take_all_sessions() -> None:
     sessions, connection = ShareSessions(), object()
-    for number in (*range(SESSIONS_PER_CONNECTION), 0):
+    other = opened(sessions, "other")
+    for number in range(2 * SESSIONS_PER_CONNECTION):
         sessions.open(ShareSession("g", str(number), "User:a", connection), [], 2_000)
-    with pytest.raises(ShareSessionLimitReachedError, match="use another connection"):
-        sessions.open(ShareSession("g", "another", "User:a", connection), [], 2_000)
+    assert (len(sessions), other.is_open) == (SESSIONS_PER_CONNECTION + 1, True)

@@ -60,6 +60,7 @@ DIFFERENCES = (
         "Ottla limits the length of what it stores",
     ),
     Difference(".*SHARE_.*group_id: longest", "INVALID_GROUP_ID", "the id is a part of each stored state"),
+    Difference("SHARE_GROUP_HEARTBEAT (rack_id|subscribed_topic_names): longest", "INVALID_REQUEST", "they are stored"),
     Difference("SHARE_(FETCH|ACKNOWLEDGE) group_id: empty", "INVALID_REQUEST", OTHER_ERROR),
     Difference("SHARE_.*acknowledgement_batches: twice", "INVALID_REQUEST", OTHER_ERROR),
     Difference("SHARE_.* topics(.partitions)?: twice", "INVALID_REQUEST", "Kafka ignores one of the acknowledgements"),

@@ -8,7 +8,12 @@ from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import PendingReply
-from ottla.cluster.groups.errors import GroupIdNotFoundError, NonEmptyGroupError, UnknownMemberIdError
+from ottla.cluster.groups.errors import (
+    GroupIdNotFoundError,
+    InconsistentGroupProtocolError,
+    NonEmptyGroupError,
+    UnknownMemberIdError,
+)
 from ottla.cluster.groups.kind import GroupKind
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import GroupSettings, MemberClient, MigrationPolicy
@@ -235,7 +240,7 @@ def test_a_group_of_another_registered_kind_is_listed_and_keeps_its_id_to_itself
     assert described(harness.coordinator, G) is kind.describe.return_value
     with pytest.raises(GroupIdNotFoundError, match="no offsets"):
         commit(harness)
-    with pytest.raises(GroupIdNotFoundError, match="is a share group"):
+    with pytest.raises(InconsistentGroupProtocolError, match="is a share group"):
         classic_join(harness)
     with pytest.raises(GroupIdNotFoundError, match="is a share group"):
         harness.send(first_heartbeat("m1"))

@@ -54,7 +54,6 @@ NOT_IN_REQUEST = {
     "Acknowledge": TOPIC,
     "ShareGroupDescribe": TOPIC,
     "ShareAcknowledge": TOPIC,
-    "DescribeShareGroupOffsets": TOPIC,
     "AlterShareGroupOffsets": TOPIC,
     "DeleteShareGroupOffsets": TOPIC,
 }
