@@ -10,6 +10,7 @@ from ottla.chaos.checkers.host import host_delay_s
 from ottla.chaos.history import ClientStarted, FaultInjected, History, SendOp, TransactionOp
 from ottla.chaos.scenario import ADAPTATION_S, BASELINE_S
 
+BASELINE_SENDS = 5
 FACTOR, SLACK_S = 3, 0.5
 """A latency is normal up to FACTOR times the median before the fault, plus SLACK_S for a change of the leader."""
 DELIVERY_SLACK_S = 2.0
@@ -77,7 +78,7 @@ def doubts_about_adaptation(history: History) -> Iterator[str]:
     """Return a sentence for each lasting fault that could not be judged."""
     for fault, before, during in _sends_around_faults(history):
         if not before or not during:
-            yield f"No record was sent {'during' if before else 'just before'} the {fault}: raise `rate`."
+            yield f"No record was sent {'during' if before else 'before'} the {fault}: raise `rate`."
 
 
 def _sends_around_faults(history: History) -> Iterator[tuple[FaultInjected, Sequence[SendOp], Sequence[SendOp]]]:
@@ -85,7 +86,9 @@ def _sends_around_faults(history: History) -> Iterator[tuple[FaultInjected, Sequ
     sends = history.of_type(SendOp)
     for fault in history.faults:
         if fault.lasting:
-            before = [send for send in sends if fault.start - BASELINE_S <= send.start and send.time <= fault.start]
+            earlier = [send for send in sends if send.time <= fault.start]
+            # At a low rate, the last seconds may have no complete send.
+            before = [send for send in earlier if fault.start - BASELINE_S <= send.start] or earlier[-BASELINE_SENDS:]
             # The end of a fault may disturb the last sends, for example when leaders move back.
             during = [send for send in sends if fault.start + ADAPTATION_S <= send.start <= fault.time - 1]
             yield fault, before, during

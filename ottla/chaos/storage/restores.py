@@ -70,8 +70,13 @@ class RestoreCheck:
                 for point in self._listed:
                     if point.time_ms > self._wall_ms(history.ready_at) and await self._is_intact(admin, point):
                         self._points.append(point)
+                # Damage in an old point makes the controller write a new one. The cluster is idle only after that.
+                await wait_while(self._awaits_new_point, TIMEOUT_S, self._recorder)
             except (ClientError, TimeoutError) as error:
                 self._report(f"the backup does not work after the faults: {error!r}")
+
+    def _awaits_new_point(self) -> bool:
+        return any(broker.image.last_restore_point.is_damaged for broker in self._source.cluster.brokers())
 
     async def _repaired_point(self, admin: Admin) -> pb.RestorePoint:
         """Wait for an intact restore point. The store loses only uploads, so the disks must have what it lacks."""

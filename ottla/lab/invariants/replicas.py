@@ -102,7 +102,10 @@ class ReplicaInvariants:
 
     def _restored_end(self, replica: Partition) -> int:
         """Return the end of the records in the object store, in a restored cluster. Any leader can get them there."""
-        return replica.uploaded_offset if self._image.restore.key else 0
+        if not self._image.restore.key:
+            return 0
+        # A replica that was just created does not know its remote log yet.
+        return max(replica.uploaded_offset, self._image.remote_log(*replica.identity).end_offset)
 
     def _check_candidate(self, node_id: int, candidate: Partition) -> None:
         offset, epoch = self._committed.get(candidate.identity, (0, 0))

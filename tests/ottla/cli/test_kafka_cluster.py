@@ -61,5 +61,6 @@ def test_brokers_list_their_api_versions(ottla: Ottla, kafka: str, cluster: Loca
         for each in (f"{node.kafka} (id: {node.node_id} rack: null isFenced: false) -> (", ")")
     ]
     assert "\tOffsetDelete(47): 0 [usable: 0]," in lines
-    assert "\tShareFetch(78): UNSUPPORTED," in lines
+    assert "\tShareFetch(78): 1 to 2 [usable: 2]," in lines
+    assert "\tReadShareGroupState(84): UNSUPPORTED," in lines
     assert not [line for line in lines if "UNKNOWN" in line]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from ottla.kraft.metadata.group_config import SHARE_GROUP_KEYS
 from tests.ottla.cli.conftest import Ottla
 
 pytestmark = pytest.mark.level("nightly")
@@ -28,7 +29,9 @@ def test_settings_of_a_group(ottla: Ottla, tool: str) -> None:
     shown = "Dynamic configs for group billing are:\n" + session
     assert ottla(f"{tool} --group billing --describe").out == shown
     assert ottla(f"{tool} --entity-type groups --describe").out == shown
-    assert ottla(f"{tool} --group billing --describe --all").out == (
+    lines = ottla(f"{tool} --group billing --describe --all").out.splitlines(keepends=True)
+    assert [line.split("=")[0].strip() for line in lines[3:]] == sorted(SHARE_GROUP_KEYS)
+    assert "".join(lines[:3]) == (
         "All configs for group billing are:\n"
         f"  {HEARTBEAT}=5000 sensitive=false synonyms={{DEFAULT_CONFIG:group.{HEARTBEAT}=5000}}\n" + session
     )
