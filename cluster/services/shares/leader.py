@@ -222,9 +222,11 @@ class SharePartitionLeader:
     def _check_truncation(self, records: SharePartition, snapshot: ShareSnapshot) -> None:
         """Deliver the records that have replaced lost ones, as a consumer does after KIP-320."""
         partition, restore = self.partition, self._node.metadata_view.image.restore
-        end_offset = partition.log.end_offset_for_epoch(snapshot.leader_epoch).end_offset
-        # A tiered log forgets where old epochs have ended, as its local segments are deleted.
-        if partition.unclean_epoch > snapshot.leader_epoch and partition.log.epoch_at(end_offset - 1) < 0:
+        epoch, end_offset = partition.log.end_offset_for_epoch(snapshot.leader_epoch)
+        # A log that never had the epoch may differ at any earlier offset. A tiered log forgets where old epochs have
+        # ended, as its local segments are deleted.
+        is_end_known = epoch == snapshot.leader_epoch and partition.log.epoch_at(end_offset - 1) >= 0
+        if partition.unclean_epoch > snapshot.leader_epoch and not is_end_known:
             end_offset = partition.start_offset
         has_new_epochs = self.leader_epoch - snapshot.leader_epoch > LEADER_EPOCHS // 2
         if has_new_epochs and snapshot.written_wall_ms < restore.completed_ms:

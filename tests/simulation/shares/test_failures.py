@@ -223,6 +223,27 @@ async def test_records_that_replace_lost_ones_after_an_unclean_election_are_deli
         assert list(await consumer.drain()) == list(range(first_offset, 41))
 
 
+async def test_records_that_a_second_unclean_election_brings_back_are_delivered() -> None:
+    async def elect(old: int, new: int) -> None:
+        cluster.pause(old)
+        await cluster.start(new)
+        await cluster.kill(old)
+        await until(lambda: cluster.leader(TOPIC).node_id == new, LIMIT_S, "the unclean election")
+
+    async with share_cluster(partitions=0) as cluster:
+        settings = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
+        await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2),), configs=settings),)))
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(1)
+        await cluster.kill(2)
+        await cluster.produce(5)
+        await elect(1, 2)
+        await cluster.produce(3)
+        assert list(await consumer.drain()) == [0, 1, 2, 3]
+        await elect(2, 1)
+        assert list(await consumer.drain()) == [0, 1, 2, 3, 4, 5]
+
+
 async def test_a_lost_state_repeats_records_and_skips_none() -> None:
     async with share_cluster() as cluster:
         consumer = await RawShareConsumer(cluster).join()
