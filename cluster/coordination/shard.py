@@ -186,6 +186,16 @@ class CoordinatorShard(Generic[MachineT]):
                 return record.value
         return None
 
+    async def call_within(self, request: CoordinatorRequest[MachineT, AnswerT], timeout_s: float) -> AnswerT:
+        """Like `call`, but raise CoordinatorNotAvailableError after `timeout_s`. The change may still commit."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self.call(request)
+        except TimeoutError:
+            raise CoordinatorNotAvailableError(
+                f"{self.partition.name} has not committed the change within {timeout_s:g} s: send it again"
+            ) from None
+
     async def call(self, request: CoordinatorRequest[MachineT, AnswerT]) -> AnswerT:
         """Process a request, store its records, and wait for the answer. Raises CoordinatorError."""
         machine = self.require_loaded()

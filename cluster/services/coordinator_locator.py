@@ -10,11 +10,23 @@ from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import TRANSACTIONS_LEVEL
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from ottla.kraft.metadata_cache import Metadata
+
+
+async def require_level(view: MetadataView, needed: int, feature: str) -> None:
+    """Check that the cluster's metadata level has a feature. It may just have been raised.
+
+    Raises UnsupportedMetadataLevelError and CoordinatorNotAvailableError.
+    """
+    if view.image.metadata_level < needed and not await view.catch_up():
+        raise CoordinatorNotAvailableError("this node cannot reach a controller: try again")
+    if (level := view.image.metadata_level) < needed:
+        raise UnsupportedMetadataLevelError.of_feature(feature, needed, level)
 
 
 class CoordinatorTopic:
@@ -109,11 +121,8 @@ class TransactionCoordinatorLocator:
         self._topic = CoordinatorTopic(InternalTopic(admin, TRANSACTIONS_TOPIC), metadata, leader_liveness)
 
     async def require_level(self) -> None:
-        """Check that the cluster's metadata level has transactions. It may just have been raised."""
-        if self._admin.image.metadata_level < TRANSACTIONS_LEVEL and not await self._admin.catch_up():
-            raise CoordinatorNotAvailableError("this node cannot reach a controller: try again")
-        if (level := self._admin.image.metadata_level) < TRANSACTIONS_LEVEL:
-            raise UnsupportedMetadataLevelError.of_feature("transactions", TRANSACTIONS_LEVEL, level)
+        """Check that the cluster's metadata level has transactions."""
+        await require_level(self._admin, TRANSACTIONS_LEVEL, "transactions")
 
     async def coordinator(self, transactional_id: str) -> int:
         """Return the id of the coordinator, for a client."""

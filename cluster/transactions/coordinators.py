@@ -96,7 +96,7 @@ class TransactionCoordinators:
         # The next check handles a shard that is loading, moving or short of replicas now.
         with suppress(CoordinatorError):
             while expired == IDS_PER_STEP and self._clock.may_delete:
-                expired = await self._call_once(shard, request)
+                expired = await shard.call_within(request, COMMIT_TIMEOUT_S)
                 await asyncio.sleep(0)
 
     async def call(
@@ -111,7 +111,7 @@ class TransactionCoordinators:
         while True:
             changed = self._changed.setdefault(request.key, asyncio.Event())
             try:
-                return await self._call_once(shard, request)
+                return await shard.call_within(request, COMMIT_TIMEOUT_S)
             except ProducerIdNeededError:
                 shard.machine.supply_producer_id(await self._new_producer_id())
             except CoordinatorFullError as error:
@@ -125,17 +125,6 @@ class TransactionCoordinators:
                         await changed.wait()
                 except TimeoutError:
                     raise error from None
-
-    async def _call_once(
-        self, shard: TransactionShard, request: CoordinatorRequest[TransactionCoordinator, AnswerT]
-    ) -> AnswerT:
-        try:
-            async with asyncio.timeout(COMMIT_TIMEOUT_S):
-                return await shard.call(request)
-        except TimeoutError:
-            raise CoordinatorNotAvailableError(
-                f"{shard.partition.name} has not committed the change within {COMMIT_TIMEOUT_S:g} s: send it again"
-            ) from None
 
     async def _new_producer_id(self) -> int:
         try:

@@ -2,12 +2,12 @@
 
 import logging
 
-from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.groups.share.groups import check_group_id, check_member_ids
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.coordinator_locator import require_level
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
 from ottla.kraft.metadata.records import SHARE_GROUPS_LEVEL
@@ -38,12 +38,9 @@ class ShareAccess:
         await self._require_level()
 
     async def _require_level(self) -> None:
-        view = self._metadata_view
-        # The level may just have been raised.
-        if view.image.metadata_level < SHARE_GROUPS_LEVEL and not await view.catch_up():
-            raise CoordinatorNotAvailableError("this node cannot reach a controller: try again")
-        if (level := view.image.metadata_level) < SHARE_GROUPS_LEVEL:
-            error = UnsupportedMetadataLevelError.of_feature("share groups", SHARE_GROUPS_LEVEL, level)
+        try:
+            await require_level(self._metadata_view, SHARE_GROUPS_LEVEL, "share groups")
+        except UnsupportedMetadataLevelError as error:
             # Some clients show a message of their own instead.
             self._lines.write(logging.WARNING, "share group refused", reason=str(error))
-            raise error
+            raise

@@ -13,7 +13,6 @@ from weakref import WeakValueDictionary
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.shard import CoordinatorShard
-from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
@@ -89,7 +88,7 @@ class GroupStates:
             with suppress(TimeoutError):
                 async with asyncio.timeout(INITIALIZE_S):
                     await self._load(keys, results, has_change=False)
-            await _store(shard, StatesStored(group_id, _succeeded(results)))
+            await shard.call_within(StatesStored(group_id, _succeeded(results)), WRITE_TIMEOUT_S)
         finally:
             lock.release()
 
@@ -103,10 +102,10 @@ class GroupStates:
         """Set start offsets, and forget what was delivered. Raises NonEmptyGroupError, and other CoordinatorErrors."""
         shard = self._coordinators.shard(group_id)
         async with self._locks.setdefault(group_id, asyncio.Lock()):
-            await _store(shard, BeginChange(group_id, _by_topic(offsets)))
+            await shard.call_within(BeginChange(group_id, _by_topic(offsets)), WRITE_TIMEOUT_S)
             results = await self._change(shard, {key: Intent(Action.RESET, offsets[key]) for key in offsets})
             if stored := _succeeded(results):
-                await _store(shard, StatesStored(group_id, stored))
+                await shard.call_within(StatesStored(group_id, stored), WRITE_TIMEOUT_S)
         return results
 
     async def delete(self, group_id: str, topic_ids: Collection[UUID] | None = None) -> dict[UUID, OttlaError]:
@@ -122,12 +121,12 @@ class GroupStates:
             initialized = keys_of(group_id, {topic_id: topic.initialized for topic_id, topic in topics.items()})
             self.deleting.add(group_id)
             try:
-                await _store(shard, BeginChange(group_id, partitions))
+                await shard.call_within(BeginChange(group_id, partitions), WRITE_TIMEOUT_S)
                 # A partition without a leader is found before anything is deleted.
                 if not (errors := self._failed_topics(await self.describe(initialized))):
                     intents = dict.fromkeys(keys_of(group_id, partitions), Intent(Action.DELETE))
                     errors = self._failed_topics(await self._change(shard, intents))
-                    await _store(shard, StatesDeleted(group_id, partitions.keys() - errors.keys()))
+                    await shard.call_within(StatesDeleted(group_id, partitions.keys() - errors.keys()), WRITE_TIMEOUT_S)
                     return errors
             finally:
                 self.deleting.remove(group_id)
@@ -178,16 +177,6 @@ class GroupStates:
         ordered = list(keys)
         for first in range(0, len(ordered), PARTITIONS_PER_STEP):
             await asyncio.gather(*map(load, ordered[first : first + PARTITIONS_PER_STEP]))
-
-
-async def _store(shard: GroupShard, request: CoordinatorRequest[Coordinator, None]) -> None:
-    try:
-        async with asyncio.timeout(WRITE_TIMEOUT_S):
-            await shard.call(request)
-    except TimeoutError:
-        raise CoordinatorNotAvailableError(
-            f"{shard.partition.name} has not committed the change within {WRITE_TIMEOUT_S:g} s: send it again"
-        ) from None
 
 
 def keys_of(group_id: str, partitions: SharePartitions) -> list[SharePartitionKey]:
