@@ -1,7 +1,7 @@
 """The start offset of each leader epoch, which determines where to truncate (KIP-101, KIP-279, KIP-320). Pure."""
 
 from bisect import bisect_right
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from sys import maxsize
 from typing import NamedTuple
 
@@ -76,6 +76,19 @@ class LeaderEpochs:
         index = bisect_right(self._starts, offset)
         end_offset = self._starts[index] if index < len(self._starts) else maxsize
         return self._epochs[index - 1] if index else UNDEFINED_EPOCH, end_offset
+
+    def common_end(self, other: Sequence[tuple[int, int]]) -> int:
+        """Return the offset before which another log has the same records, or -1 if the two have no common epoch.
+
+        Args:
+            other: The latest `entries` of that log.
+        """
+        end_offset = maxsize
+        for epoch, start_offset in reversed(other):
+            if epoch in self._epochs:
+                return min(end_offset, self.end_offset_for(epoch, maxsize).end_offset)
+            end_offset = start_offset
+        return UNDEFINED_OFFSET
 
     def merged(self, entries: Iterable[tuple[int, int]]) -> "LeaderEpochs":
         """Return a copy that also knows of these (epoch, offset of one of its batches)."""

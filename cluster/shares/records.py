@@ -26,8 +26,11 @@ _KEY_START = struct.Struct(">hh")
 _KEY_END = struct.Struct(">16si")
 _VALUE_START = struct.Struct(">hiiiqqq")
 _BATCH = struct.Struct(">qqbhx")
-_COMPLETE_COUNT = struct.Struct(">bbbi")
-"""One tagged field, with the tag 0 and four bytes (KIP-1226)."""
+_EPOCH = struct.Struct(">iq")
+_COMPLETE_COUNT_TAG = 0
+"""KIP-1226."""
+_EPOCHS_TAG = 100
+"""Kafka does not have this tag, and its tools skip it."""
 
 
 class DeliveryState(IntEnum):
@@ -82,6 +85,8 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
     created_wall_ms: int
     written_wall_ms: int
     batches: Sequence[StateBatch] = ()
+    epochs: Sequence[tuple[int, int]] = ()
+    """The latest leader epochs of that leader's log, each with its first offset."""
 
     @property
     def complete_count(self) -> int:
@@ -111,10 +116,19 @@ class ShareStateRecord(NamedTuple):
         key = _KEY_START.pack(0, len(group)) + group + _KEY_END.pack(self.key.topic_id.bytes, self.key.partition)
         if (snapshot := self.snapshot) is None:
             return key, None
-        value = bytearray(_VALUE_START.pack(0, *astuple(snapshot)[:-1]))
+        value = bytearray(_VALUE_START.pack(0, *astuple(snapshot)[:-2]))
         write_uvarint(value, len(snapshot.batches) + 1)
         value += b"".join(starmap(_BATCH.pack, snapshot.batches))
-        return key, bytes(value + _COMPLETE_COUNT.pack(1, 0, 4, min(snapshot.complete_count, INT32_MAX)))
+        tagged_fields = {
+            _COMPLETE_COUNT_TAG: min(snapshot.complete_count, INT32_MAX).to_bytes(4),
+            _EPOCHS_TAG: b"".join(starmap(_EPOCH.pack, snapshot.epochs)),
+        }
+        write_uvarint(value, len(tagged_fields))
+        for tag, data in tagged_fields.items():
+            write_uvarint(value, tag)
+            write_uvarint(value, len(data))
+            value += data
+        return key, bytes(value)
 
 
 def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSnapshot]:
@@ -126,9 +140,22 @@ def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSna
         topic_id, partition = _KEY_END.unpack(key[-_KEY_END.size :])
         group_id = key[_KEY_START.size : -_KEY_END.size].decode()
         count, position = read_uvarint(memoryview(value), _VALUE_START.size)
-        rows = _BATCH.iter_unpack(value[position : position + (count - 1) * _BATCH.size])
+        batches_end = position + (count - 1) * _BATCH.size
+        rows = _BATCH.iter_unpack(value[position:batches_end])
         batches = [StateBatch(first, last, DeliveryState(state), deliveries) for first, last, state, deliveries in rows]
-        snapshot = replace(ShareSnapshot(*_VALUE_START.unpack_from(value)[1:]), batches=batches)
+        epochs = list(_EPOCH.iter_unpack(_tagged_field(memoryview(value), batches_end, _EPOCHS_TAG)))
+        snapshot = replace(ShareSnapshot(*_VALUE_START.unpack_from(value)[1:]), batches=batches, epochs=epochs)
     except (WireError, struct.error, ValueError, IndexError) as error:
         raise CoordinatorNotAvailableError(f"a record of {SHARE_STATE_TOPIC} cannot be read: {error}") from None
     return SharePartitionKey(group_id, UUID(bytes=topic_id), partition), snapshot
+
+
+def _tagged_field(value: memoryview, position: int, wanted_tag: int) -> bytes:
+    count, position = read_uvarint(value, position)
+    for _ in range(count):
+        tag, position = read_uvarint(value, position)
+        size, position = read_uvarint(value, position)
+        if tag == wanted_tag:
+            return bytes(value[position : position + size])
+        position += size
+    return b""

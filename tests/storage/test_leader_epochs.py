@@ -29,6 +29,14 @@ def test_a_future_epoch_and_an_empty_log_are_unknown() -> None:
     assert LeaderEpochs([(5, 100)]).end_offset_for(-1, 120) == UNDEFINED
 
 
+def test_two_logs_agree_until_their_last_common_epoch_ends_in_either() -> None:
+    epochs = LeaderEpochs([(1, 0), (3, 10), (6, 20)])
+    assert epochs.common_end([(1, 0), (3, 10)]) == 20
+    assert epochs.common_end([(3, 10), (4, 15), (5, 30)]) == 15
+    assert epochs.common_end([(1, 0), (2, 12)]) == 10
+    assert epochs.common_end([(2, 5), (4, 15)]) == -1
+
+
 def test_older_epochs_are_ignored() -> None:
     epochs = LeaderEpochs([(5, 100)])
     assert not epochs.assign(5, 120)

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -31,6 +32,7 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS
 from ottla.kraft.metadata.share_config import ShareSettings
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
+from ottla.storage.leader_epochs import LeaderEpochs
 
 WRITE_TIMEOUT_S = 5.0
 """How long a request waits for its write. Kafka's share.coordinator.write.timeout.ms."""
@@ -38,6 +40,8 @@ STALLED_MS = 1_000
 """While a write has taken longer, no records are acquired: they would hold up those of other partitions."""
 IDLE_MS = 60_000
 """A share-partition without locks and requests leaves the memory after this time."""
+EPOCHS_MAX = 8
+"""The leader epochs that a snapshot has, to find where the log of an uncleanly elected leader differs."""
 
 Outcome = asyncio.Future[OttlaError | None]
 """Completes with None when something is stored, or with the reason why that is not known."""
@@ -191,7 +195,7 @@ class SharePartitionLeader:
                 self._check_truncation(records, snapshot)
         records.log_start_moved(self.partition.start_offset)
         created_wall_ms = node.clock.wall_ms() if snapshot is None else snapshot.created_wall_ms
-        write, _ = self._write_request(records, state.version, created_wall_ms)
+        write, _ = self._write_request(records, state.version, created_wall_ms, self._epochs().entries()[-EPOCHS_MAX:])
         await node.states.call_target(write, WRITE_TIMEOUT_S)
         self._records, self._stored = records, write.snapshot
 
@@ -222,12 +226,11 @@ class SharePartitionLeader:
     def _check_truncation(self, records: SharePartition, snapshot: ShareSnapshot) -> None:
         """Deliver the records that have replaced lost ones, as a consumer does after KIP-320."""
         partition, restore = self.partition, self._node.metadata_view.image.restore
-        epoch, end_offset = partition.log.end_offset_for_epoch(snapshot.leader_epoch)
-        # A log that never had the epoch may differ at any earlier offset. A tiered log forgets where old epochs have
-        # ended, as its local segments are deleted.
-        is_end_known = epoch == snapshot.leader_epoch and partition.log.epoch_at(end_offset - 1) >= 0
-        if partition.unclean_epoch > snapshot.leader_epoch and not is_end_known:
-            end_offset = partition.start_offset
+        if partition.unclean_epoch > snapshot.leader_epoch:
+            # Without a common epoch, the two logs may differ at any offset.
+            end_offset = max(partition.start_offset, self._epochs().common_end(snapshot.epochs))
+        else:
+            end_offset = partition.log.end_offset_for_epoch(snapshot.leader_epoch).end_offset
         has_new_epochs = self.leader_epoch - snapshot.leader_epoch > LEADER_EPOCHS // 2
         if has_new_epochs and snapshot.written_wall_ms < restore.completed_ms:
             for topic, number, restored_end in restore.ends:
@@ -236,6 +239,14 @@ class SharePartitionLeader:
         if 0 <= end_offset < records.end_offset:
             self._log(logging.WARNING, "share group was beyond the log", was=records.end_offset, now=end_offset)
             records.log_truncated(end_offset)
+
+    def _epochs(self) -> LeaderEpochs:
+        """Return the leader epochs of the partition. A tiered log forgets those of its deleted segments."""
+        log = self.partition.log
+        uploaded = [
+            (epoch, offset) for epoch, offset in self.partition.remote.epochs if offset < log.local_start_offset
+        ]
+        return LeaderEpochs([*uploaded, *log.leader_epochs()])
 
     async def _serve(self) -> None:
         """Expire locks and write, until the share-partition is idle. It returns at once after a deletion."""
@@ -261,7 +272,7 @@ class SharePartitionLeader:
             self.on_change.run()
 
     def _write_request(
-        self, records: SharePartition, version: StateVersion, created_wall_ms: int
+        self, records: SharePartition, version: StateVersion, created_wall_ms: int, epochs: Sequence[tuple[int, int]]
     ) -> tuple[WriteState, list[InFlight]]:
         batches, over_limit = records.take_state()
         state_epoch, snapshot_epoch = version.successor()
@@ -273,6 +284,7 @@ class SharePartitionLeader:
             created_wall_ms,
             self._node.clock.wall_ms(),
             batches,
+            epochs,
         )
         return WriteState(self.key, version, snapshot), over_limit
 
@@ -282,7 +294,7 @@ class SharePartitionLeader:
         version = StateVersion(self._stored.state_epoch, self._stored.snapshot_epoch)
         self._current_write, self._next_write = self.store(), None
         self._write_began_ms = self._node.clock.now_ms()
-        write, over_limit = self._write_request(records, version, self._stored.created_wall_ms)
+        write, over_limit = self._write_request(records, version, self._stored.created_wall_ms, self._stored.epochs)
         self._offer(records)
         while self._stored is not write.snapshot:
             try:

@@ -26,7 +26,7 @@ BATCHES = [StateBatch(11, 12, DeliveryState.ACKNOWLEDGED, 1), StateBatch(14, 14,
 
 def successor(version: StateVersion, start_offset: int = 10, leader_epoch: int = 5) -> ShareSnapshot:
     state_epoch, snapshot_epoch = version.successor()
-    return ShareSnapshot(snapshot_epoch, state_epoch, leader_epoch, start_offset, 1, 2, BATCHES)
+    return ShareSnapshot(snapshot_epoch, state_epoch, leader_epoch, start_offset, 1, 2, BATCHES, [(3, 0), (5, 12)])
 
 
 class Harness:

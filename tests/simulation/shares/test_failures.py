@@ -40,6 +40,20 @@ def refusing_writes(cluster: ShareCluster) -> Any:
     return patch.object(cluster.share_coordinator().shares.coordinators, "handle_rpc", side_effect=error)
 
 
+async def recover_metadata(cluster: ShareCluster) -> None:
+    """Lose all nodes except the partition's leader, and rebuild the cluster from that one."""
+    survivor = cluster.node(node_id := cluster.leader(TOPIC).node_id)
+    await cluster.kill(*cluster.ids)
+    store = await RaftStore.open(survivor.disk)
+    await recovery.continue_as_only_voter(store, node_id, survivor.address, cluster.stream("recovery"))
+    await store.close()
+    await cluster.start(node_id)
+    for other in set(cluster.ids) - {node_id}:
+        await cluster.node(other).lose_folder()
+        await cluster.start(other)
+    await until(cluster.is_whole, LIMIT_S, "three voters")
+
+
 async def test_a_failover_before_the_first_fetch_skips_nothing() -> None:
     async with share_cluster() as cluster:
         await cluster.produce(2)
@@ -198,11 +212,8 @@ async def test_a_waiting_fetch_learns_of_the_new_leader_at_once() -> None:
         assert [endpoint.node_id for endpoint in waiting.result().node_endpoints] == replicas[:1]
 
 
-@pytest.mark.parametrize(("configs", "first_offset"), [({}, 1), (TIERED, 0)], ids=["local", "tiered"])
-async def test_records_that_replace_lost_ones_after_an_unclean_election_are_delivered(
-    configs: dict[str, str], first_offset: int
-) -> None:
-    """The tiered log no longer knows where the election was, so the group gets all of it."""
+@pytest.mark.parametrize("configs", [{}, TIERED], ids=["local", "tiered"])
+async def test_records_that_replace_lost_ones_after_an_unclean_election_are_delivered(configs: dict[str, str]) -> None:
     async with share_cluster(partitions=0, stores=SimObjectStores(Random(1)) if configs else None) as cluster:
         settings = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1", **configs}
         await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2),), configs=settings),)))
@@ -220,7 +231,7 @@ async def test_records_that_replace_lost_ones_after_an_unclean_election_are_deli
         await cluster.fill(range(1, 41))
         if configs:
             await until(lambda: cluster.replica().log.local_start_offset > 4, LIMIT_S, "the deletion of segments")
-        assert list(await consumer.drain()) == list(range(first_offset, 41))
+        assert list(await consumer.drain()) == list(range(1, 41))
 
 
 async def test_records_that_a_second_unclean_election_brings_back_are_delivered() -> None:
@@ -241,7 +252,7 @@ async def test_records_that_a_second_unclean_election_brings_back_are_delivered(
         await cluster.produce(3)
         assert list(await consumer.drain()) == [0, 1, 2, 3]
         await elect(2, 1)
-        assert list(await consumer.drain()) == [0, 1, 2, 3, 4, 5]
+        assert list(await consumer.drain()) == [1, 2, 3, 4, 5]
 
 
 async def test_a_lost_state_repeats_records_and_skips_none() -> None:
@@ -311,17 +322,25 @@ async def test_a_metadata_recovery_long_after_a_partial_restore_repeats_nothing(
         consumer = await RawShareConsumer(cluster).join()
         await cluster.fill(range(4, 8))
         assert len(await consumer.drain()) == 4
-        survivor = cluster.node(node_id := cluster.leader(TOPIC).node_id)
-        await cluster.kill(*cluster.ids)
-        store = await RaftStore.open(survivor.disk)
-        await recovery.continue_as_only_voter(store, node_id, survivor.address, cluster.stream("recovery"))
-        await store.close()
-        await cluster.start(node_id)
-        for other in set(cluster.ids) - {node_id}:
-            await cluster.node(other).lose_folder()
-            await cluster.start(other)
-        await until(cluster.is_whole, LIMIT_S, "three voters")
+        await recover_metadata(cluster)
         assert await consumer.drain() == {}
+
+
+@pytest.mark.parametrize("configs", [{}, TIERED], ids=["local", "tiered"])
+async def test_a_metadata_recovery_after_a_leader_without_records_repeats_nothing(configs: dict[str, str]) -> None:
+    async with share_cluster(partitions=0, stores=SimObjectStores(Random(1)) if configs else None) as cluster:
+        await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2, 3),), configs=configs),)))
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.fill(range(40))
+        assert len(await consumer.drain()) == 40
+        await cluster.move_leader(2, 1, 3)
+        assert await consumer.drain() == {}
+        await cluster.move_leader(3, 1, 2)
+        await cluster.fill(range(40, 80))
+        if configs:
+            await until(lambda: cluster.replica().log.local_start_offset > 40, LIMIT_S, "the deletion of segments")
+        await recover_metadata(cluster)
+        assert list(await consumer.drain()) == list(range(40, 80))
 
 
 async def test_a_deletion_that_finds_a_partition_offline_changes_nothing() -> None:
