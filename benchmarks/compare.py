@@ -88,6 +88,15 @@ def markdown(results: Results) -> str:
     return "\n".join(lines)
 
 
+def print_results(results: Results) -> None:
+    """Print the table, or only Ottla's figures if Kafka was not measured."""
+    if results.kafka:
+        print(markdown(results))
+    else:
+        for name in results.ottla[0]:
+            print(f"{name}: {summary([figures[name] for figures in results.ottla])}")
+
+
 def summary(values: Sequence[float]) -> str:
     """Return the median, and the range if there are several values."""
     if len(values) < 2:

@@ -15,7 +15,7 @@ from pathlib import Path
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType  # type: ignore[attr-defined]
 
 from benchmarks.clusters import TIMEOUT_S, ProcessCluster, download_kafka, kafka_cluster, ottla_cluster
-from benchmarks.compare import SETTLE_S, Results, markdown, progress, summary
+from benchmarks.compare import SETTLE_S, Results, print_results, progress
 from benchmarks.process_usage import cpu_s
 from benchmarks.workloads import (
     CPU,
@@ -115,11 +115,7 @@ def main() -> None:
             seconds=options.seconds,
             records=options.records,
         )
-    if results.kafka:
-        print(markdown(results))
-    else:
-        for name in results.ottla[0]:
-            print(f"{name}: {summary([figures[name] for figures in results.ottla])}")
+    print_results(results)
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
 from benchmarks.clusters import TIMEOUT_S, ProcessCluster, download_kafka, kafka_cluster, ottla_cluster
-from benchmarks.compare import SETTLE_S, Results, markdown, progress, summary
+from benchmarks.compare import SETTLE_S, Results, print_results, progress
 from benchmarks.workloads import BATCHED, REPLICAS, RETRY_QUICKLY, Figures, create_topic, is_in_sync, wait_until
 from ottla.cluster.coordination.placement import partition_for
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
@@ -180,11 +180,7 @@ def main() -> None:
             pairs=options.pairs,
             seconds=options.seconds,
         )
-    if results.kafka:
-        print(markdown(results))
-    else:
-        for name in results.ottla[0]:
-            print(f"{name}: {summary([figures[name] for figures in results.ottla])}")
+    print_results(results)
 
 
 if __name__ == "__main__":

@@ -5,7 +5,6 @@ nothing, and compaction removes the old ones. Source: Kafka's ShareSnapshotKey.j
 """
 
 import struct
-from base64 import urlsafe_b64encode
 from collections.abc import Sequence
 from enum import IntEnum
 from itertools import starmap
@@ -20,7 +19,7 @@ from ottla.common.formats import unknown_format
 from ottla.kraft.metadata.config_engine import INT32_MAX
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
 from ottla.wire.errors import WireError
-from ottla.wire.primitives import read_uvarint, write_uvarint
+from ottla.wire.primitives import read_uvarint, uuid_text, write_uvarint
 
 _KEY_START = struct.Struct(">hh")
 _KEY_END = struct.Struct(">16si")
@@ -59,7 +58,7 @@ class SharePartitionKey(NamedTuple):
     @property
     def coordinator_key(self) -> str:
         """The text whose hash chooses the partition of `__share_group_state`, as in Kafka."""
-        return f"{self.group_id}:{urlsafe_b64encode(self.topic_id.bytes).decode().rstrip('=')}:{self.partition}"
+        return f"{self.group_id}:{uuid_text(self.topic_id)}:{self.partition}"
 
 
 class StateBatch(NamedTuple):

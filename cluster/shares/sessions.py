@@ -46,7 +46,7 @@ class ShareSession:
 
 
 class ShareSessions:
-    """Holds the sessions of a broker. Refusals are raised before anything changes."""
+    """Holds the sessions of a broker. A refused request leaves its session as it was, unless it opens a new one."""
 
     def __init__(self) -> None:
         self._sessions: dict[tuple[str, str], ShareSession] = {}

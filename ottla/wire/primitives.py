@@ -4,6 +4,8 @@
 """
 
 import struct
+from base64 import urlsafe_b64encode
+from uuid import UUID
 
 from ottla.wire.errors import WireError
 
@@ -81,6 +83,11 @@ def decode_string(data: memoryview) -> str:
     if len(text.encode()) > STRING_BYTES_MAX:
         raise WireError(f"a string of {len(data)} bytes is not UTF-8, and too long with replacement characters")
     return text
+
+
+def uuid_text(value: UUID) -> str:
+    """Format a UUID as Kafka does: 22 characters of URL-safe base64."""
+    return urlsafe_b64encode(value.bytes).decode().rstrip("=")
 
 
 def write_bytes(out: bytearray, value: bytes | None, narrow: bool) -> None:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.groups.consumer.reconciliation import JOINING, LEAVING
 from ottla.cluster.groups.consumer.sessions import Sessions
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import (
@@ -35,7 +36,6 @@ from ottla.wire.messages.share_group_heartbeat import (
     TopicPartitions,
 )
 
-JOINING, LEAVING = 0, -1
 MEMBER_ID_MAX, GROUP_ID_BYTES_MAX, NAME_MAX = 36, 1_000, 255
 TOPICS_MAX = 1_000
 """The most topics in a member's subscription."""

@@ -9,6 +9,7 @@ from ottla.cluster.listeners.kafka.idle_polls import IdlePoll
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION
 from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.wire.codec import decode, encode
 from ottla.wire.headers import RequestHeader, response_header
@@ -130,3 +131,8 @@ def encode_response(response: Response, header: RequestHeader) -> Buffer:
     flexible = header.api_version >= response.FLEXIBLE
     head = response_header(header.api_key, header.correlation_id, flexible=flexible)
     return head + encode(response, header.api_version, flexible)
+
+
+def error_fields(error: OttlaError | None) -> dict[str, Any]:
+    """Return the two fields with which most responses and their items report an error."""
+    return {} if error is None else {"error_code": error.code, "error_message": str(error)}

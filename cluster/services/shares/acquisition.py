@@ -20,7 +20,7 @@ from ottla.storage.disk_reads import read_without_blocking
 
 READ_BYTES_MIN, FIRST_READ_BYTES = 32 << 10, 1 << 20
 ERROR_WAIT_S = 0.05
-"""How long a response with an error waits for records. Share consumers repeat a failed fetch without a pause."""
+"""The delay of a response that has only errors. Share consumers repeat a failed fetch without a pause."""
 
 
 class FetchLimits(NamedTuple):

@@ -10,6 +10,7 @@ from ottla.cluster.groups.records.classic import MemberMetadata
 from ottla.cluster.groups.records.group_record import decode_record
 from ottla.wire.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription, read, version_of
 from ottla.wire.errors import WireError
+from ottla.wire.primitives import uuid_text
 from ottla.wire.schema import Field, KafkaMessage
 
 _OF_MEMBERS: dict[str, type[KafkaMessage]] = {
@@ -70,11 +71,7 @@ def _base64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def _uuid(value: UUID) -> str:
-    return base64.urlsafe_b64encode(value.bytes).decode().rstrip("=")
-
-
-_PLAIN: dict[type, Callable[[Any], Any]] = {bytes: _base64, UUID: _uuid}
+_PLAIN: dict[type, Callable[[Any], Any]] = {bytes: _base64, UUID: uuid_text}
 
 
 def _camel(name: str) -> str:

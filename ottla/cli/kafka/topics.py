@@ -1,7 +1,6 @@
 """`ottla kafka-topics` and `ottla kafka-get-offsets`: manage topics and look up offsets."""
 
 import argparse
-import base64
 import re
 from collections.abc import Iterable
 from typing import Any
@@ -11,6 +10,7 @@ import typer
 
 from ottla.cli.kafka.options import one_of, perform, properties, tool_parser
 from ottla.cli.terminal import echo
+from ottla.wire.primitives import uuid_text
 
 
 def kafka_topics(context: typer.Context) -> None:
@@ -92,13 +92,8 @@ def _chosen(topic: Any, args: argparse.Namespace) -> bool:
     if args.exclude_internal and topic.internal:
         return False
     if args.topic_id:
-        return bool(_topic_id(topic) == args.topic_id)
+        return bool(uuid_text(UUID(topic.topic_id)) == args.topic_id)
     return args.topic is None or bool(re.fullmatch(args.topic, topic.name))
-
-
-def _topic_id(topic: Any) -> str:
-    """Format a UUID as Kafka does."""
-    return base64.urlsafe_b64encode(UUID(topic.topic_id).bytes).decode().rstrip("=")
 
 
 async def _describe(admin: Any, topic: Any, args: argparse.Namespace) -> None:
@@ -116,8 +111,9 @@ async def _describe(admin: Any, topic: Any, args: argparse.Namespace) -> None:
     if not filtered:
         replicas = len(topic.partitions[0].replicas) if topic.partitions else 0
         settings = ",".join(f"{key}={entry.value}" for key, entry in sorted(configs.items()) if _is_set(entry))
+        topic_id = uuid_text(UUID(topic.topic_id))
         echo(
-            f"Topic: {topic.name}\tTopicId: {_topic_id(topic)}\tPartitionCount: {len(topic.partitions)}\t"
+            f"Topic: {topic.name}\tTopicId: {topic_id}\tPartitionCount: {len(topic.partitions)}\t"
             f"ReplicationFactor: {replicas}\tConfigs: {settings}"
         )
     if args.topics_with_overrides:

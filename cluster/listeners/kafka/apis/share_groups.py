@@ -1,7 +1,7 @@
 """The members and the administration of share groups over the Kafka protocol (KIP-932)."""
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import TypeVar
 from uuid import UUID
 
 from msgspec.structs import asdict
@@ -12,7 +12,7 @@ from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.share.state import ASSIGNOR, ShareMember
 from ottla.cluster.listeners.kafka.apis.group_admin import GROUP_OPERATIONS
 from ottla.cluster.listeners.kafka.apis.groups import KafkaGroups
-from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.listeners.kafka.request import Client, error_fields
 from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.services.shares.groups import ShareGroupService
 from ottla.cluster.services.shares.messages import SharePartitionOffsets
@@ -49,7 +49,7 @@ class KafkaShareGroups:
         try:
             response = await self._groups.heartbeat(client.caller, request, member)
         except OttlaError as error:
-            response = ShareGroupHeartbeatResponse(**_error_fields(error))
+            response = ShareGroupHeartbeatResponse(**error_fields(error))
             is_librdkafka = client.connection is not None and client.connection.is_librdkafka
             if error.code is ErrorCode.UNSUPPORTED_VERSION and not is_librdkafka:
                 # With this code, Java shows the message about `raise-level`. librdkafka shows only the code's name.
@@ -66,7 +66,7 @@ class KafkaShareGroups:
             try:
                 state = await self._groups.describe(client.caller, group_id)
             except OttlaError as error:
-                groups.append(DescribedGroup(group_id=group_id, **_error_fields(error)))
+                groups.append(DescribedGroup(group_id=group_id, **error_fields(error)))
                 continue
             members = (self._member(*member) for member in state.members.items())
             group = DescribedGroup(
@@ -147,11 +147,11 @@ class KafkaShareGroups:
         try:
             errors = await self._groups.reset_offsets(client.caller, request.group_id, dict(offsets))
         except OttlaError as error:
-            return altering.AlterShareGroupOffsetsResponse(**_error_fields(error))
+            return altering.AlterShareGroupOffsetsResponse(**error_fields(error))
         topics, yield_budget = [], YieldBudget()
         for name, partitions in (await _by_topic(errors)).items():
             entries = (
-                altering.AlterShareGroupOffsetsResponsePartition(partition_index=index, **_error_fields(failure))
+                altering.AlterShareGroupOffsetsResponsePartition(partition_index=index, **error_fields(failure))
                 for index, failure in partitions.items()
             )
             topics.append(
@@ -171,11 +171,11 @@ class KafkaShareGroups:
         try:
             errors = await self._groups.delete_offsets(client.caller, request.group_id, names)
         except OttlaError as error:
-            return deleting.DeleteShareGroupOffsetsResponse(**_error_fields(error))
+            return deleting.DeleteShareGroupOffsetsResponse(**error_fields(error))
         return deleting.DeleteShareGroupOffsetsResponse(
             responses=await collect_in_pieces(
                 deleting.DeleteShareGroupOffsetsResponseTopic(
-                    topic_name=name, topic_id=self._topic_id(name, failure), **_error_fields(failure)
+                    topic_name=name, topic_id=self._topic_id(name, failure), **error_fields(failure)
                 )
                 for name, failure in errors.items()
             )
@@ -186,10 +186,6 @@ class KafkaShareGroups:
         topic = self._metadata.image.topics_by_name.get(name)
         is_denied = isinstance(result, OttlaError) and result.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED
         return None if topic is None or is_denied else topic.topic_id
-
-
-def _error_fields(error: OttlaError | None) -> dict[str, Any]:
-    return {} if error is None else {"error_code": error.code, "error_message": str(error)}
 
 
 async def _by_topic(results: Mapping[OffsetPartition, ResultT]) -> dict[str, dict[int, ResultT]]:
@@ -210,5 +206,5 @@ def _described_offsets(
         start_offset=offsets.start_offset,
         leader_epoch=offsets.leader_epoch,
         lag=offsets.lag,
-        **_error_fields(error),
+        **error_fields(error),
     )

@@ -4,7 +4,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
-from ottla.cluster.listeners.kafka.guards.guarded_request import GuardedRequest, KafkaGuard, error_fields
+from ottla.cluster.listeners.kafka.guards.guarded_request import GuardedRequest, KafkaGuard
+from ottla.cluster.listeners.kafka.request import error_fields
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
 from ottla.cluster.security.authorization.requirements import TRANSACTIONAL_ID

@@ -5,7 +5,6 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from ottla.cluster.listeners.kafka.request import Client, KafkaApi
-from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import RequestAccess
 from ottla.kraft.metadata_cache import Metadata
 from ottla.wire.schema import Request, Response
@@ -31,8 +30,3 @@ class GuardedRequest(NamedTuple):
 
 KafkaGuard = Callable[[GuardedRequest, Any], Awaitable[Response]]
 """Answers a request: it refuses what the caller may not do, and passes on the rest."""
-
-
-def error_fields(error: AuthorizationError) -> dict[str, Any]:
-    """Return the two fields with which most responses and their items report an error."""
-    return {"error_code": error.code, "error_message": str(error)}
