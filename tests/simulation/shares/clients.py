@@ -145,6 +145,7 @@ async def share_cluster(
         cluster.static |= {"remote.storage.url": URL}
     cluster.channels, cluster.connections = SimChannels(cluster), []
     cluster.static |= {
+        "min.insync.replicas": "2",
         "offsets.topic.num.partitions": "1",
         "transaction.state.log.num.partitions": "1",
         "share.coordinator.state.topic.num.partitions": "3",

@@ -22,14 +22,16 @@ from ottla.cluster.shares.records import SharePartitionKey
 from ottla.errors import ErrorCode
 from ottla.kraft import recovery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from ottla.kraft.store import RaftStore
 from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_cluster import until
+from ottla.records.batch import iter_headers
 from tests.simulation.brokers import TOPIC
 from tests.simulation.object_storage.backed_up import TIERED, back_up_during
 from tests.simulation.shares.clients import ACCEPT, GROUP, RELEASE, RawShareConsumer, ShareCluster, share_cluster
 from tests.simulation.transactions.clients import LIMIT_S
+from tests.support.error_codes import codes
 
 pytestmark = pytest.mark.virtual_time
 
@@ -253,6 +255,32 @@ async def test_records_that_a_second_unclean_election_brings_back_are_delivered(
         assert list(await consumer.drain()) == [0, 1, 2, 3]
         await elect(2, 1)
         assert list(await consumer.drain()) == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("has_outage", [False, True])
+@pytest.mark.parametrize("batch", [0, -1])
+@pytest.mark.parametrize("topic", [TOPIC, SHARE_STATE_TOPIC, OFFSETS_TOPIC])
+async def test_a_damaged_log_of_a_leader_skips_and_repeats_nothing(topic: str, batch: int, has_outage: bool) -> None:
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.fill(range(6))
+        assert await consumer.fetch(max_records=3) == {0: 1, 1: 1, 2: 1}
+        assert not await consumer.acknowledge(ACCEPT, 0, 2)
+        broker = cluster.share_coordinator() if topic == SHARE_STATE_TOPIC else cluster.leader(topic)
+        disk = cluster.node(broker.node_id).disk
+        files = {path: data for path, data in disk.files().items() if path.startswith(topic) and path.endswith(".log")}
+        path = max(files, key=lambda path: len(files[path]))
+        disk.flip_bit(path, [position for position, _ in iter_headers(files[path])][batch] + 65, 6)
+        if has_outage:
+            await cluster.restart_all()
+        elif topic == TOPIC:
+            # The first response may have the intact records before the damage.
+            responses = await consumer.send_fetch(), await consumer.send_fetch()
+            assert any(ErrorCode.KAFKA_STORAGE_ERROR in codes(response) for response in responses)
+            await until(lambda: not broker.repairs.has_damage(), LIMIT_S, "the repair")
+        assert list(await consumer.drain()) == [1, 3, 4, 5]
+        await cluster.restart_all()
+        assert await (await consumer.join()).drain() == {}
 
 
 async def test_a_lost_state_repeats_records_and_skips_none() -> None:

@@ -6,7 +6,9 @@ from typing import Any
 import pytest
 
 from ottla.errors import ErrorCode
-from ottla.kraft.metadata.acls import Operation
+from ottla.kraft.metadata.acls import Operation, ResourceKind
+from ottla.v1 import groups_pb2 as pb
+from ottla.v1.common_pb2 import TopicPartition
 from ottla.wire.messages import alter_share_group_offsets as altering
 from ottla.wire.messages import delete_share_group_offsets as deleting
 from ottla.wire.messages import describe_share_group_offsets as describing
@@ -69,6 +71,26 @@ async def test_offsets_change_only_with_the_right_to_read_their_topic() -> None:
         ):
             assert DENIED in codes(await node.call(request))
             assert await node.call(offsets_request()) == before
+
+
+@pytest.mark.parametrize(("kind", "name"), [(TOPIC, "orders"), (GROUP, "queue")])
+async def test_grpc_needs_the_rights_for_the_group_and_its_topic(kind: ResourceKind, name: str) -> None:
+    async with secured_node() as node:
+        await join(node)
+        await node.call(ShareGroupHeartbeatRequest(**MEMBER, member_epoch=-1))
+        fetch = pb.FetchOffsetsRequest(group_id="queue", all=True, allow_share_group=True)
+        before = await node.call_grpc("FetchOffsets", fetch)
+        assert [offset.topic for offset in before.offsets] == ["orders"]
+        await node.add_acls(deny(Operation.ALL, kind, name))
+        assert not (await node.call_grpc("FetchOffsets", fetch)).offsets
+        reset = pb.CommitOffsetsRequest(
+            group_id="queue", allow_share_group=True, offsets=[pb.OffsetToCommit(topic="orders")]
+        )
+        deletion = pb.DeleteOffsetsRequest(group_id="queue", partitions=[TopicPartition(topic="orders")])
+        assert f"{kind.name}_AUTHORIZATION_FAILED" in str(await node.call_grpc("CommitOffsets", reset))
+        assert f"{kind.name}_AUTHORIZATION_FAILED" in str(await node.call_grpc("DeleteOffsets", deletion))
+        await node.set_acls(EVERYTHING)
+        assert await node.call_grpc("FetchOffsets", fetch) == before
 
 
 async def test_an_open_session_loses_its_right_with_the_acl() -> None:
