@@ -19,8 +19,8 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.storage.disk_reads import read_without_blocking
 
 READ_BYTES_MIN, FIRST_READ_BYTES = 32 << 10, 1 << 20
-ERROR_WAIT_S = 0.05
-"""The delay of a response that has only errors. Share consumers repeat a failed fetch without a pause."""
+RETRY_PAUSE_S = 0.05
+"""The delay of a response that has only errors, or no partitions. Share consumers repeat a fetch without a pause."""
 
 
 class FetchLimits(NamedTuple):
@@ -75,6 +75,9 @@ class Acquisition:
         """Return with the first records, soon after an error, or when the time is over."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self._limits.max_wait_s
+        if not self._partitions:
+            # librdkafka may open a session with a new leader first, and add the partition with its next request.
+            deadline_s = min(deadline_s, loop.time() + RETRY_PAUSE_S)
         if not self._reservation.room_bytes or self._limits.min_bytes > 1:
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline_s):
@@ -92,7 +95,7 @@ class Acquisition:
             for leader, wake in self._watched.values():
                 leader.on_change.discard(wake)
         if self.errors and not self.acquired:
-            await asyncio.sleep(min(ERROR_WAIT_S, deadline_s - loop.time()))
+            await asyncio.sleep(min(RETRY_PAUSE_S, deadline_s - loop.time()))
 
     async def _wait_for_min_bytes(self) -> None:
         """Wait as a plain fetch would, without locking records meanwhile."""

@@ -224,6 +224,17 @@ async def test_a_fetch_waits_for_its_minimum_of_bytes_without_locking_records() 
                 assert len(await waiting) == 200
 
 
+@pytest.mark.parametrize("min_bytes", [1, 1_000])
+async def test_a_session_without_partitions_does_not_wait_for_records(min_bytes: int) -> None:
+    """librdkafka may open its session with a new leader before it has moved the partition there."""
+    async with share_cluster() as cluster:
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(1)
+        async with asyncio.timeout(0.1):
+            assert await consumer.fetch(topics=(), min_bytes=min_bytes) == {}
+        assert await consumer.fetch() == {0: 1}
+
+
 async def test_a_consumer_is_throttled_by_its_byte_rate() -> None:
     async with share_cluster() as cluster:
         quota = QuotaAlteration(entity=entity({USER: None}), ops=((CONSUMER_BYTE_RATE, 2_000.0),))
