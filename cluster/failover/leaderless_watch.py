@@ -149,32 +149,18 @@ class LeaderlessWatch:
 
     async def _elect(self, image: MetadataImage, partitions: Sequence[LeaderlessPartition], wait_ms: int) -> None:
         """Elect leaders for the partitions of which enough candidates answer. Raises NotControllerError."""
-        request = GetLogEnds(image.offset, [(partition.topic_id, partition.number) for partition in partitions])
-        async with asyncio.TaskGroup() as tasks:
-            calls = {
-                node_id: tasks.create_task(self._brokers.call_or_none(node_id, request, ATTEMPT_S))
-                for node_id in sorted({replica for partition in partitions for replica in partition.live})
-            }
-        replies = {node_id: reply for node_id, task in calls.items() if (reply := task.result()) is not None}
+        live = {replica for partition in partitions for replica in partition.live}
+        replies = await self._get_log_ends(image, partitions, live)
         compared = {}
         for index, partition in enumerate(partitions):
             present = [replica for replica in partition.live if replica in replies]
             if not self._may_elect(partition, present, wait_ms):
                 continue
-            logs = {replica: end for replica in present if (end := replies[replica].ends[index])}
-            if not logs:
+            is_unclean = partition.comparison is Comparison.ALL or not partition.has_enough(present)
+            logs = _compared_logs(partition, index, {node: replies[node] for node in present}, is_unclean=is_unclean)
+            if not logs.logs:
                 self._log_wait(partition, "for a readable log on one of these nodes", partition.candidates)
-            compared[partition.topic, partition.number] = (
-                partition,
-                ComparedLogs(
-                    partition.topic_id,
-                    partition.number,
-                    partition.registration.partition_epoch,
-                    logs,
-                    frozenset(replica for replica in present if index in replies[replica].damaged),
-                    is_unclean=partition.comparison is Comparison.ALL or not partition.has_enough(present),
-                ),
-            )
+            compared[partition.topic, partition.number] = partition, logs
         epochs = {node_id: reply.broker_epoch for node_id, reply in replies.items()}
         answer = await self._controller.submit(
             RecoverPartitions(broker_epochs=epochs, partitions=tuple(logs for _, logs in compared.values()))
@@ -182,6 +168,40 @@ class LeaderlessWatch:
         assert isinstance(answer.reply, LeadersElected), answer.reply
         for elected in answer.reply.partitions:
             self._log_election(*compared[elected.topic, elected.partition], elected.leader)
+
+    async def compare_logs(self, names: Collection[tuple[str, int]]) -> tuple[ComparedLogs, ...]:
+        """Return the logs of the live replicas for an operator's unclean election; without names, for all partitions.
+
+        It leaves out a partition that has a leader, or a live replica that does not answer.
+        """
+        image, wanted, compared = self._metadata.image, set(names), []
+        live = {node_id for node_id, broker in image.brokers.items() if broker.eligible}
+        leaderless = [
+            partition
+            for partition in leaderless_partitions(image, self._static)
+            if not wanted or (partition.topic, partition.number) in wanted
+        ]
+        for first in range(0, len(leaderless), MAX_PARTITIONS_PER_STEP):
+            partitions = leaderless[first : first + MAX_PARTITIONS_PER_STEP]
+            replies = await self._get_log_ends(image, partitions, live)
+            for index, partition in enumerate(partitions):
+                replicas = live.intersection(partition.registration.replicas)
+                if replicas <= replies.keys():
+                    logs = {replica: replies[replica] for replica in sorted(replicas)}
+                    compared.append(_compared_logs(partition, index, logs, is_unclean=True))
+        return tuple(compared)
+
+    async def _get_log_ends(
+        self, image: MetadataImage, partitions: Sequence[LeaderlessPartition], nodes: Collection[int]
+    ) -> dict[int, LogEnds]:
+        """Return the replies of the nodes that answer."""
+        request = GetLogEnds(image.offset, [(partition.topic_id, partition.number) for partition in partitions])
+        async with asyncio.TaskGroup() as tasks:
+            calls = {
+                node_id: tasks.create_task(self._brokers.call_or_none(node_id, request, ATTEMPT_S))
+                for node_id in sorted(nodes)
+            }
+        return {node_id: reply for node_id, task in calls.items() if (reply := task.result()) is not None}
 
     def _log_election(self, partition: LeaderlessPartition, compared: ComparedLogs, leader: int) -> None:
         if not compared.is_unclean:
@@ -200,6 +220,20 @@ class LeaderlessWatch:
             wait.logged = what, nodes
             event = f"no leader: waiting {what}"
             self._lines.write(logging.WARNING, event, partition=partition.name, nodes=list(nodes))
+
+
+def _compared_logs(
+    partition: LeaderlessPartition, index: int, replies: Mapping[int, LogEnds], *, is_unclean: bool
+) -> ComparedLogs:
+    """Return the readable logs of the partition that has this index in the replies."""
+    return ComparedLogs(
+        partition.topic_id,
+        partition.number,
+        partition.registration.partition_epoch,
+        {replica: end for replica, reply in replies.items() if (end := reply.ends[index])},
+        frozenset(replica for replica, reply in replies.items() if index in reply.damaged),
+        is_unclean,
+    )
 
 
 def _log_end(opened: PartitionLog | None) -> LogEnd | None:

@@ -331,6 +331,7 @@ class Broker:
             self.quotas,
             authorizer=self.authorizer,
         )
+        self.admin.compare_logs = self.leaderless.compare_logs
         self.acls = AclService(self.admin, self.authorizer)
         self.users = ScramUserService(self.admin, self.authorizer)
         self.groups = GroupService(

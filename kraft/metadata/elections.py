@@ -1,5 +1,6 @@
 """Elections on request, the periodic return of leadership to preferred replicas, and its move off degraded brokers."""
 
+from collections.abc import Mapping
 from uuid import UUID
 
 from msgspec import structs
@@ -16,28 +17,25 @@ from ottla.kraft.metadata.errors import (
 )
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.leader_election import Election
+from ottla.kraft.metadata.log_comparison import most_complete
 from ottla.kraft.metadata.partition_change import NOBODY, RequestedReplicas, partition_change
 from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import ElectedLeader, LeadersElected, LeadersRebalanced
-from ottla.kraft.metadata.requests import ElectLeaders, MoveLeadersOff, RebalanceLeaders
+from ottla.kraft.metadata.requests import ComparedLogs, ElectLeaders, MoveLeadersOff, RebalanceLeaders
 
 PREFERRED = RequestedReplicas(election=Election.PREFERRED)
-UNCLEAN = RequestedReplicas(election=Election.UNCLEAN)
+_Comparisons = Mapping[tuple[UUID, int], ComparedLogs]
 
 
 def elect_leaders(draft: Draft, request: ElectLeaders) -> ControllerResult:
     """Elect leaders in the given partitions, or in all that need it; each partition succeeds or fails by itself."""
-    if request.partitions:
-        elected = [
-            _elect_or_refuse(draft, topic, number, unclean=request.unclean) for topic, number in request.partitions
-        ]
-    else:
-        names = [
-            (draft.delta.topic_name(topic_id) or "", number)
-            for topic_id, number, partition in draft.partitions()
-            if _needed(partition, unclean=request.unclean)
-        ]
-        elected = [_elect_or_refuse(draft, topic, number, unclean=request.unclean) for topic, number in names]
+    names = request.partitions or [
+        (draft.delta.topic_name(topic_id) or "", number)
+        for topic_id, number, partition in draft.partitions()
+        if _needed(partition, unclean=request.unclean)
+    ]
+    compared = {(logs.topic_id, logs.partition): logs for logs in request.compared}
+    elected = [_elect_or_refuse(draft, topic, number, compared, unclean=request.unclean) for topic, number in names]
     return draft.result(LeadersElected(partitions=tuple(elected)))
 
 
@@ -47,21 +45,22 @@ def _needed(partition: PartitionRegistration, *, unclean: bool) -> bool:
     return partition.leader != partition.preferred_leader
 
 
-def _elect_or_refuse(draft: Draft, topic: str, number: int, *, unclean: bool) -> ElectedLeader:
+def _elect_or_refuse(draft: Draft, topic: str, number: int, compared: _Comparisons, *, unclean: bool) -> ElectedLeader:
     try:
-        leader = _elect(draft, topic, number, unclean=unclean)
+        leader = _elect(draft, topic, number, compared, unclean=unclean)
         return ElectedLeader(topic=topic, partition=number, leader=leader)
     except MetadataError as error:
         return ElectedLeader(topic=topic, partition=number, refusal=Refusal.of(error))
 
 
-def _elect(draft: Draft, topic: str, number: int, *, unclean: bool) -> int:
+def _elect(draft: Draft, topic: str, number: int, compared: _Comparisons, *, unclean: bool) -> int:
     topic_id, partition = draft.known_partition(topic, number)
     label = f"partition {number} of topic {topic!r}"
     preferred = partition.preferred_leader
     if not _needed(partition, unclean=unclean):
         raise ElectionNotNeededError(f"{label} is already led by {partition.leader}")
-    change = draft.change(topic_id, number, partition, UNCLEAN if unclean else PREFERRED)
+    requested = _unclean(draft, partition, compared.get((topic_id, number))) if unclean else PREFERRED
+    change = draft.change(topic_id, number, partition, requested)
     leader = partition.leader if change is None or change.leader is None else change.leader
     if unclean and partition.reassigning:
         # The new leader may be the last step that the reassignment waited for.
@@ -72,6 +71,15 @@ def _elect(draft: Draft, topic: str, number: int, *, unclean: bool) -> int:
         state = "degraded" if preferred in partition.isr else f"not in the ISR {list(partition.isr)}"
         raise PreferredLeaderNotAvailableError(f"{label}: its preferred leader {preferred} is {state}")
     return leader
+
+
+def _unclean(draft: Draft, partition: PartitionRegistration, compared: ComparedLogs | None) -> RequestedReplicas:
+    """Ask for the most complete log, unless the partition has changed since the comparison or that replica is gone."""
+    if compared is not None and compared.logs and compared.partition_epoch == partition.partition_epoch:
+        leader = most_complete(partition, compared)
+        if leader in draft.eligible:
+            return RequestedReplicas(election=Election.UNCLEAN, most_complete=leader)
+    return RequestedReplicas(election=Election.UNCLEAN)
 
 
 def rebalance_leaders(draft: Draft, request: RebalanceLeaders) -> ControllerResult:

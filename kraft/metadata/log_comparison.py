@@ -98,7 +98,7 @@ def recover_partitions(draft: Draft, request: RecoverPartitions) -> ControllerRe
         if topic is None or partition is None or partition.partition_epoch != compared.partition_epoch:
             continue
         if compared.logs and compared.logs.keys() <= current:
-            leader = _most_complete(partition, compared)
+            leader = most_complete(partition, compared)
             election = Election.UNCLEAN if compared.is_unclean else Election.ONLINE
             draft.change(topic_id, number, partition, RequestedReplicas(election=election, most_complete=leader))
             if partition.reassigning:
@@ -108,7 +108,7 @@ def recover_partitions(draft: Draft, request: RecoverPartitions) -> ControllerRe
     return draft.result(LeadersElected(partitions=tuple(elected)))
 
 
-def _most_complete(partition: PartitionRegistration, compared: ComparedLogs) -> int:
+def most_complete(partition: PartitionRegistration, compared: ComparedLogs) -> int:
     """Return the replica with the best log; of equal ones, an undamaged one, and then the preferred."""
     replicas = [replica for replica in partition.replicas if replica in compared.logs]
     # No checksum covers a batch's epoch, so one that has never begun is damage.

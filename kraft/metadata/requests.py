@@ -227,6 +227,27 @@ class AlterPartition(_Request, frozen=True, tag="alter_partition"):
     proposals: tuple[IsrProposal, ...]
 
 
+class LogEnd(NamedTuple):
+    """The end of a replica's log; the greater one is more complete."""
+
+    epoch: int
+    """The leader epoch of its last record."""
+    offset: int
+
+
+class ComparedLogs(Struct, frozen=True):
+    """The logs of a partition without a leader, by node id, as they were in that partition epoch."""
+
+    topic_id: UUID
+    partition: int
+    partition_epoch: int
+    logs: Mapping[int, LogEnd]
+    damaged: frozenset[int] = frozenset()
+    """The replicas that know of damage inside their logs."""
+    is_unclean: bool = True
+    """Whether a replica that was not compared may have more committed records."""
+
+
 class ElectLeaders(_Request, frozen=True, tag="elect_leaders"):
     """Elects leaders now. Reply: LeadersElected."""
 
@@ -234,6 +255,8 @@ class ElectLeaders(_Request, frozen=True, tag="elect_leaders"):
     """False elects the preferred replica; True elects any live one where no eligible one is alive."""
     partitions: tuple[tuple[str, int], ...] = ()
     """Topic names and numbers. Empty means all; the reply then has only those that need an election."""
+    compared: tuple[ComparedLogs, ...] = ()
+    """For an unclean election, the logs of all live replicas. Without them, the last one that was in sync leads."""
 
 
 class Reassignment(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -301,27 +324,6 @@ class MoveLeadersOff(_Request, frozen=True, tag="spare"):
     """
 
     max_changes: int = 500
-
-
-class LogEnd(NamedTuple):
-    """The end of a replica's log; the greater one is more complete."""
-
-    epoch: int
-    """The leader epoch of its last record."""
-    offset: int
-
-
-class ComparedLogs(Struct, frozen=True):
-    """The logs of a partition without a leader, by node id, as they were in that partition epoch."""
-
-    topic_id: UUID
-    partition: int
-    partition_epoch: int
-    logs: Mapping[int, LogEnd]
-    damaged: frozenset[int] = frozenset()
-    """The replicas that know of damage inside their logs."""
-    is_unclean: bool = True
-    """Whether a replica that was not compared may have more committed records."""
 
 
 class RecoverPartitions(_Request, frozen=True, tag="recover_partitions"):

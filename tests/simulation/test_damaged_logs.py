@@ -14,6 +14,7 @@ from ottla.cluster.repair.repairs import HAND_OVER_RETRY_S
 from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.produce import PartitionBatches
+from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError
@@ -142,6 +143,29 @@ async def test_a_leader_whose_uncommitted_records_are_damaged_gives_way_to_an_el
         await until_equal(cluster)
         assert (await cluster.read()).items() >= RECORDS.items()
         assert not cluster.registration.unclean_epoch
+
+
+@pytest.mark.parametrize("partitions", [(), ((TOPIC, 0),)], ids=["all", "named"])
+@pytest.mark.parametrize(("copied", "leader", "kept"), [(30, 2, 30), (20, 1, 28)])
+async def test_an_operators_unclean_election_chooses_the_most_complete_log(
+    copied: int, leader: int, kept: int, partitions: tuple[tuple[str, int], ...]
+) -> None:
+    """The last in-sync replica loses its last batch, so no replica is eligible."""
+    async with replicated_topic((1, 2), {"min.insync.replicas": "1"}) as cluster:
+        await cluster.fill(range(copied))
+        await cluster.kill(2)
+        await cluster.until_in_sync(1)
+        await cluster.fill(range(copied, 30))
+        await broker_of(cluster, 1).replicas.save_high_watermarks()
+        await cluster.kill(1)
+        flip(cluster, 1, -1)
+        await cluster.start(1, 2)
+        await until(lambda: cluster.registration.last_known_elr == (1,), LIMIT_S, "the report of the loss")
+        await until(lambda: all(broker.eligible for broker in cluster.broker.image.brokers.values()), LIMIT_S, "all")
+        await cluster.change(ElectLeaders(unclean=True, partitions=partitions))
+        assert cluster.registration.leader == leader
+        await until_equal(cluster, (1, 2))
+        assert await cluster.read() == {offset: str(offset) for offset in range(kept)}
 
 
 async def test_a_new_replica_catches_up_after_the_repair_of_its_leader() -> None:
