@@ -8,7 +8,7 @@ import struct
 from collections.abc import Sequence
 from enum import IntEnum
 from itertools import starmap
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 from uuid import UUID
 
 from msgspec import Struct
@@ -18,18 +18,27 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.common.formats import unknown_format
 from ottla.kraft.metadata.config_engine import INT32_MAX
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
+from ottla.wire.codec import decode, encode
 from ottla.wire.errors import WireError
 from ottla.wire.primitives import read_uvarint, uuid_text, write_uvarint
+from ottla.wire.schema import Field, KafkaMessage
 
 _KEY_START = struct.Struct(">hh")
 _KEY_END = struct.Struct(">16si")
 _VALUE_START = struct.Struct(">hiiiqqq")
 _BATCH = struct.Struct(">qqbhx")
 _EPOCH = struct.Struct(">iq")
-_COMPLETE_COUNT_TAG = 0
-"""KIP-1226."""
-_EPOCHS_TAG = 100
-"""Kafka does not have this tag, and its tools skip it."""
+
+
+class _TaggedFields(KafkaMessage):
+    complete_count: int = -1
+    epochs: bytes = b""
+
+    FIELDS: ClassVar[tuple[Field, ...]] = (
+        Field("complete_count", "int32", 0, 0, tag=0),  # KIP-1226
+        # Kafka does not have this tag, and its tools skip it.
+        Field("epochs", "bytes", 0, 0, tag=100),
+    )
 
 
 class DeliveryState(IntEnum):
@@ -118,16 +127,11 @@ class ShareStateRecord(NamedTuple):
         value = bytearray(_VALUE_START.pack(0, *astuple(snapshot)[:-2]))
         write_uvarint(value, len(snapshot.batches) + 1)
         value += b"".join(starmap(_BATCH.pack, snapshot.batches))
-        tagged_fields = {
-            _COMPLETE_COUNT_TAG: min(snapshot.complete_count, INT32_MAX).to_bytes(4),
-            _EPOCHS_TAG: b"".join(starmap(_EPOCH.pack, snapshot.epochs)),
-        }
-        write_uvarint(value, len(tagged_fields))
-        for tag, data in tagged_fields.items():
-            write_uvarint(value, tag)
-            write_uvarint(value, len(data))
-            value += data
-        return key, bytes(value)
+        tagged_fields = _TaggedFields(
+            complete_count=min(snapshot.complete_count, INT32_MAX),
+            epochs=b"".join(starmap(_EPOCH.pack, snapshot.epochs)),
+        )
+        return key, bytes(value + encode(tagged_fields, 0, flexible=True))
 
 
 def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSnapshot]:
@@ -142,19 +146,8 @@ def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSna
         batches_end = position + (count - 1) * _BATCH.size
         rows = _BATCH.iter_unpack(value[position:batches_end])
         batches = [StateBatch(first, last, DeliveryState(state), deliveries) for first, last, state, deliveries in rows]
-        epochs = list(_EPOCH.iter_unpack(_tagged_field(memoryview(value), batches_end, _EPOCHS_TAG)))
+        epochs = list(_EPOCH.iter_unpack(decode(_TaggedFields, 0, True, memoryview(value)[batches_end:]).epochs))
         snapshot = replace(ShareSnapshot(*_VALUE_START.unpack_from(value)[1:]), batches=batches, epochs=epochs)
     except (WireError, struct.error, ValueError, IndexError) as error:
         raise CoordinatorNotAvailableError(f"a record of {SHARE_STATE_TOPIC} cannot be read: {error}") from None
     return SharePartitionKey(group_id, UUID(bytes=topic_id), partition), snapshot
-
-
-def _tagged_field(value: memoryview, position: int, wanted_tag: int) -> bytes:
-    count, position = read_uvarint(value, position)
-    for _ in range(count):
-        tag, position = read_uvarint(value, position)
-        size, position = read_uvarint(value, position)
-        if tag == wanted_tag:
-            return bytes(value[position : position + size])
-        position += size
-    return b""
