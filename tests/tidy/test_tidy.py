@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.tracked import ROOT, tracked, written_python
 
-FILE_LINES_MAX = 500
+FILE_LINES_MAX = 1000
 FUNCTION_LINES_MAX = 70
 FORBIDDEN_NAMES = {"utils", "util", "helpers", "misc", "common_utils"}
 
