@@ -27,10 +27,10 @@ from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.degradation import Health, Reason
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.draft import ControllerResult
-from ottla.kraft.metadata.errors import NotControllerError, Refusal
+from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.image import BrokerRegistration, MetadataImage
 from ottla.kraft.metadata.records import NIL_ID, Record
-from ottla.kraft.metadata.replies import HeartbeatReply, LeadersRebalanced, Refused, Reply
+from ottla.kraft.metadata.replies import HeartbeatReply, LeadersRebalanced, Reply
 from ottla.kraft.metadata.requests import (
     AlterConfigs,
     AlterPartition,
@@ -176,7 +176,6 @@ class QuorumController:
         self._pending: MetadataImage | None = None
         self._proposed_offset = -1
         self._leader: int | None = None
-        self._previous_leader: int | None = None
         self._suspects: set[int] = set()
         self._unsettled: set[int] = set()
         # Partition changes of these brokers that are proposed and may not be committed yet.
@@ -210,29 +209,29 @@ class QuorumController:
         self._wake.set()
 
     async def submit(self, request: Request) -> ControllerAnswer:
-        """Handle a request, and return the reply once its records are committed. A refusal is a reply; raises
-        NotControllerError.
+        """Handle a request, and return the reply once its records are committed.
+
+        Raises NotControllerError, the MetadataError that refuses the request, or the error of the proposal, such as
+        ProposalRefusedError during a transfer of the quorum's leadership.
         """
         try:
             if isinstance(request, RegisterBrokerRequest):
                 await self._fence_previous_incarnation(request)
             return await self._handle(request)
-        except NotControllerError:
-            raise
         except NotLeaderError as error:
             raise NotControllerError(str(error)) from error
-        except OttlaError as error:
-            return ControllerAnswer(self._metadata.image.offset, Refused(refusal=Refusal.of(error)))
 
     def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
         self._presence.note(old, new, self._now_ms())
 
     def _leadership_changed(self, fact: LeadershipFact) -> None:
-        if fact.leader_id is not None and fact.leader_id != self._leader:
-            self._previous_leader, self._leader = self._leader, fact.leader_id
+        previous_leader = self._leader
+        if fact.leader_id is not None:
+            self._leader = fact.leader_id
         if fact.role is Role.LEADER:
             # The controller takes over as soon as everything committed is applied.
-            self._suspects = {self._previous_leader} - {None, self._node_id}  # type: ignore[assignment]
+            if previous_leader is not None and previous_leader != self._node_id:
+                self._suspects = {previous_leader}
             self._elected.set()
             return
         if self.elected:
@@ -270,6 +269,8 @@ class QuorumController:
             raise NotControllerError("leadership was lost before the take-over")
         self._pending = self._metadata.image
         self._leases.take_over(self._metadata.image, self._now_ms(), self._suspects)
+        # Only a leader that was just deposed shortens its own lease. Its next heartbeat gets it a full one.
+        self._suspects = set()
         self._health.take_over()
         # The previous controller may not have finished the partition changes of these brokers.
         self._unsettled = set(self._metadata.image.brokers)

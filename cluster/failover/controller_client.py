@@ -8,7 +8,7 @@ from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.errors import NotControllerError
+from ottla.kraft.metadata.errors import NotControllerError, Refusal
 from ottla.kraft.metadata.replies import Refused, Reply
 from ottla.kraft.metadata.requests import ControllerRequest
 from ottla.kraft.metadata_cache import MetadataCache
@@ -43,8 +43,15 @@ class ControllerClient:
         self._metadata = metadata
 
     async def handle_rpc(self, request: ControllerRequest) -> ControllerAnswer:
-        """Answer with this node's controller. Raises NotControllerError if it is not the active one."""
-        return await self._controller.submit(request)
+        """Answer with this node's controller. Raises NotControllerError if it is not the active one; any other error
+        travels as the reply `Refused`.
+        """
+        try:
+            return await self._controller.submit(request)
+        except NotControllerError:
+            raise
+        except OttlaError as error:
+            return ControllerAnswer(self._metadata.image.offset, Refused(refusal=Refusal.of(error)))
 
     async def call(self, request: ControllerRequest, timeout_s: float) -> Reply:
         """Return the reply once it is committed and visible in this node's image.

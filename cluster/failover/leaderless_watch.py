@@ -16,9 +16,9 @@ from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.common.node_log import get_logger
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
-from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.log_comparison import Comparison, LeaderlessPartition, leaderless_partitions
 from ottla.kraft.metadata.replies import LeadersElected
@@ -121,8 +121,10 @@ class LeaderlessWatch:
             wait_ms = broker_value(config_layers(image, static=self._static), "eligible.leader.wait.ms")
             ready = [partition for partition in leaderless if self._may_elect(partition, partition.live, wait_ms)]
             for first in range(0, len(ready), MAX_PARTITIONS_PER_STEP):
-                with suppress(NotControllerError):
+                try:
                     await self._elect(image, ready[first : first + MAX_PARTITIONS_PER_STEP], wait_ms)
+                except OttlaError as error:
+                    self._lines.write(logging.INFO, "an election is postponed", reason=str(error))
 
     def _may_elect(self, partition: LeaderlessPartition, present: Collection[int], wait_ms: int) -> bool:
         """Return whether one of the `present` candidates may be elected now. If not, log what is missing."""
@@ -148,7 +150,7 @@ class LeaderlessWatch:
         return False
 
     async def _elect(self, image: MetadataImage, partitions: Sequence[LeaderlessPartition], wait_ms: int) -> None:
-        """Elect leaders for the partitions of which enough candidates answer. Raises NotControllerError."""
+        """Elect leaders for the partitions of which enough candidates answer. Raises the errors of `submit`."""
         live = {replica for partition in partitions for replica in partition.live}
         replies = await self._get_log_ends(image, partitions, live)
         compared = {}

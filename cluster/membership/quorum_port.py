@@ -6,7 +6,6 @@ from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.driver import RaftDriver
-from ottla.kraft.raft.errors import NotLeaderError
 from ottla.kraft.raft.membership import MembershipChange
 from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.kraft.raft.status import RaftStatus
@@ -47,7 +46,10 @@ class QuorumPort:
         return await self._driver.propose_membership(change)
 
     async def transfer_leadership(self, target: int) -> None:
-        """Transfer leadership and wait until another node leads. Raises NotLeaderError, TransferFailedError."""
+        """Transfer leadership and wait until another node leads.
+
+        Raises NotLeaderError, MembershipChangeError, ProposalRefusedError, TransferFailedError.
+        """
         self._driver.transfer_leadership(target)
         await self._await_other_leader()
 
@@ -55,10 +57,10 @@ class QuorumPort:
         """Transfer leadership to another live voter if this node leads, which avoids an election timeout."""
         if self._driver.node.role is not Role.LEADER or not self._other_live_voters():
             return
+        self._driver.give_up_leadership()
         try:
-            self._driver.transfer_leadership()
             await self._await_other_leader()
-        except (TransferFailedError, NotLeaderError) as error:
+        except TransferFailedError as error:
             log.warning("quorum leadership was not handed over", reason=str(error))
 
     def _other_live_voters(self) -> frozenset[int]:

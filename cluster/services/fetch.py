@@ -283,16 +283,9 @@ class FetchService:
                 continue
             partition.on_commit.add(wake)
             watching.append((partition, wake))
-            if progress.results[index].pending is not None:
-                # The download may have ended since the read.
+            if progress.is_outdated(index):
+                # The event loop may have run other work since the read, such as a commit or the end of a download.
                 wake()
-        if len(requests) > PARTITIONS_PER_STEP:
-            # The event loop ran other work during the first read, before the callbacks were registered.
-            for index in range(len(requests)):
-                if index % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
-                    await asyncio.sleep(0)
-                if progress.is_outdated(index):
-                    changed.note(index)
 
 
 class _PartialFetch:

@@ -39,6 +39,7 @@ class ConsumerRegistry:
         self._tasks: asyncio.TaskGroup | None = None
         dependencies.service_epoch.on_begin.add(self._confirm_memberships)
         self._left = asyncio.Event()
+        self._grace: asyncio.TimerHandle | None = None
         self._has_given_up = False
         self.is_closing = False
         """Whether this node is stopping and accepts no new consumers."""
@@ -106,14 +107,14 @@ class ConsumerRegistry:
         renews its lease soon, and then thousands of streams need not be reopened.
         """
         self._dependencies.service_epoch.service_changed(serves)
+        if self._grace is not None:
+            self._grace.cancel()
         if serves:
             self._has_given_up = False
         else:
-            asyncio.get_running_loop().call_later(GRACE_S, self._give_up)
+            self._grace = asyncio.get_running_loop().call_later(GRACE_S, self._give_up)
 
     def _give_up(self) -> None:
-        if self._dependencies.lease.in_service:
-            return
         self._has_given_up = True
         self._left.set()
         for consumer in tuple(self._consumers.values()):

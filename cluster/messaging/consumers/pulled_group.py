@@ -74,8 +74,9 @@ class PulledGroup:
             raise TooManyPullsError(f"{self._waiting} pulls of this group are already waiting: try again later")
         self._waiting += 1
         loop = asyncio.get_running_loop()
+        timeout = self._timeouts[pull_id] = asyncio.timeout(wait_s)
         try:
-            async with asyncio.timeout(wait_s) as self._timeouts[pull_id], self._lock:
+            async with timeout, self._lock:
                 while not (records := self._next(max_bytes, max_records)):
                     if self._consumer.state.error is not None:
                         raise self._consumer.state.error
@@ -91,7 +92,9 @@ class PulledGroup:
             return []
         finally:
             self._waiting -= 1
-            self._timeouts.pop(pull_id, None)
+            # A repeated call with the same id may be waiting already.
+            if self._timeouts.get(pull_id) is timeout:
+                del self._timeouts[pull_id]
             self._used_s = loop.time()
         for record in records:
             self._lease(record.ack_id, deadline_s)

@@ -11,7 +11,7 @@ from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply
 from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError
-from ottla.kraft.metadata.replies import Refused, Restored
+from ottla.kraft.metadata.replies import Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.object_store.store import DamagedObjectError
@@ -68,8 +68,6 @@ def _warnings(node: StorageDependencies, point: RestorePoint, saved: SavedMetada
 
 async def _submit(node: StorageDependencies, change: RestoreMetadata) -> Restored:
     reply = (await node.controller.submit(change)).reply
-    if isinstance(reply, Refused):
-        raise reply.refusal.to_error()
     assert isinstance(reply, Restored), reply
     return reply
 

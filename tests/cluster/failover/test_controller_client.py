@@ -11,8 +11,8 @@ from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.peers.network import Peer, PeerGoneError
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.errors import NotControllerError, Refusal, UnknownTopicError
-from ottla.kraft.metadata.replies import Done, Refused
+from ottla.kraft.metadata.errors import NotControllerError, UnknownTopicError
+from ottla.kraft.metadata.replies import Done
 from ottla.kraft.metadata.requests import AllocateProducerIds
 from ottla.kraft.quorum_controller import ControllerAnswer
 from ottla.lab.loop import simulate
@@ -27,6 +27,7 @@ class World:
         self.answers = list(answers)
         self.asked = 0
         self.waited_for: list[int] = []
+        self.image = SimpleNamespace(offset=6)
         node: Any = self
         membership = SimpleNamespace(voters={1, 2, 3})
         driver: Any = SimpleNamespace(node_id=1, node=SimpleNamespace(leader_id=leader, membership=membership))
@@ -69,7 +70,7 @@ def test_a_change_returns_when_it_is_visible_locally(leader: int) -> None:
 
 @pytest.mark.parametrize("leader", [1, 2])
 def test_a_controller_error_is_raised_unchanged(leader: int) -> None:
-    world = World(leader, ControllerAnswer(7, Refused(refusal=Refusal.of(UnknownTopicError("no t")))))
+    world = World(leader, UnknownTopicError("no t"))
     with pytest.raises(OttlaError, match="no t") as raised:
         simulate(world.client.call(REQUEST, 5.0))
     assert raised.value.code == UnknownTopicError.code

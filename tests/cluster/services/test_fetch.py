@@ -116,6 +116,17 @@ def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
     simulate(run())
 
 
+@pytest.mark.parametrize("count", [PARTITIONS_PER_STEP - 1, PARTITIONS_PER_STEP, PARTITIONS_PER_STEP + 1])
+async def test_a_fetch_sees_a_commit_between_its_read_and_its_wait(count: int) -> None:
+    partitions, loop = [leading(index) for index in range(count)], asyncio.get_running_loop()
+    loop.call_soon(append, partitions[0], b"x")
+    began_s = loop.time()
+    service = FetchService(Served(lambda _, index: partitions[index]))
+    wanted = [at(0, index) for index in range(count)]
+    results = await service.fetch(ANYBODY, wanted, max_wait_s=5.0, min_bytes=1, max_bytes=1000)
+    assert (loop.time() - began_s, results[0].next_offset) == (0, 1)
+
+
 async def test_a_waiting_fetch_rereads_only_changed_partitions() -> None:
     partitions = [leading(index) for index in range(50)]
     read: list[int] = []

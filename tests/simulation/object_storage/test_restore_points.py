@@ -1,11 +1,12 @@
 """Which restore points are written, kept and chosen."""
 
 import asyncio
+from typing import Any
 
 import pytest
 
 from ottla.client.admin import Admin
-from ottla.cluster.object_storage.keys import TAIL
+from ottla.cluster.object_storage.keys import TAIL, RestorePoint
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import acls
 from ottla.kraft.metadata import requests as q
@@ -248,3 +249,25 @@ async def test_a_topic_that_is_restored_within_its_store_is_read_back() -> None:
         await cluster.until_problem("offsets 0 to 0 of t-0")
         notes = (await cluster.restore(topic=TOPIC, new_name="copy", at_ms=point.time_ms, validate_only=True)).notes
         assert "lost objects" in "".join(notes)
+
+
+async def test_a_restore_point_that_the_quorum_refuses_is_not_reported_as_written(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with backed_up_cluster(3) as cluster:
+        await cluster.create({})
+        await cluster.fill(range(10))
+        await cluster.back_up()
+        (controller,) = (broker for broker in cluster.brokers() if broker.controller.active)
+        catalog = controller.object_storage.runtime.catalog
+        save = catalog.save
+
+        async def save_then_transfer(*arguments: Any) -> RestorePoint:
+            monkeypatch.undo()
+            point = await save(*arguments)
+            controller.driver.transfer_leadership()
+            return point
+
+        monkeypatch.setattr(catalog, "save", save_then_transfer)
+        point = await cluster.back_up()
+        assert max(broker.image.last_restore_point.sequence for broker in cluster.brokers()) >= point.sequence

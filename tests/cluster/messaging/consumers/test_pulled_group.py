@@ -76,3 +76,18 @@ async def test_settled_leases_are_forgotten_before_their_deadline() -> None:
     await asyncio.sleep(11)
     running.cancel()
     consumer.records.nack.assert_called_once_with("0", 0, reject=False)
+
+
+@pytest.mark.virtual_time
+async def test_a_disconnect_ends_the_wait_of_a_repeated_pull() -> None:
+    consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
+    consumer.take_records.return_value = []
+    consumer.partitions.refusal.return_value = None
+    group, loop = PulledGroup(consumer, Mock()), asyncio.get_running_loop()
+    began_s = loop.time()
+    async with asyncio.TaskGroup() as tasks:
+        for _ in range(2):
+            tasks.create_task(group.pull("repeated", 1, 1, 60.0, 10.0))
+            await asyncio.sleep(1)
+        group.return_unprocessed("repeated")
+    assert loop.time() - began_s == pytest.approx(2)
