@@ -117,7 +117,8 @@ class ClusterObserver:
             case "all":
                 return candidates
             case "host":
-                return rng.choice(self.hosts)
+                # A host with more nodes is more likely.
+                return rng.choice([host for host in self.hosts for _ in host])
             case "node":
                 candidates = (int(number),)
             case "controller":

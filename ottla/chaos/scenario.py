@@ -159,6 +159,8 @@ class SimulatorOptions(_Section, frozen=True):
     """The producers `grpc` and `kafka` send compressed records that are too large to decode on the event loop."""
     hosts: Annotated[int, Meta(ge=3, le=9)] | None = None
     """The nodes share so many hosts, and the first node of each host votes."""
+    uneven_hosts: bool = False
+    """With `hosts`, all nodes that do not vote run on the first host."""
     safe_stop_seconds: Annotated[float, Meta(ge=0, le=600)] = 0.0
     """How long a node that shuts down waits until the cluster can spare it."""
     cold_reads: bool = False
@@ -171,6 +173,10 @@ class SimulatorOptions(_Section, frozen=True):
     """How many restore points are restored into new clusters at the end."""
     idle_faults: tuple[str, ...] = ()
     """Kinds of faults. One of them lasts while the idle cluster is checked."""
+
+    def __post_init__(self) -> None:
+        if self.uneven_hosts and self.hosts is None:
+            raise ValueError("uneven_hosts needs nodes that share hosts: set `hosts`, too")
 
 
 class Feature(_Section, frozen=True):
@@ -293,6 +299,8 @@ class ChaosScenario(_Section, frozen=True):
     def hosts(self) -> list[tuple[int, ...]]:
         """The ids of the nodes on each host, for a cluster that the test starts. The first of each is a voter."""
         count = min(self.nodes, (self.simulator and self.simulator.hosts) or self.nodes)
+        if self.simulator and self.simulator.uneven_hosts:
+            return [(1, *range(count + 1, self.nodes + 1)), *((node,) for node in range(2, count + 1))]
         return [tuple(range(first, self.nodes + 1, count)) for first in range(1, count + 1)]
 
     @property

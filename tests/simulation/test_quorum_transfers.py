@@ -7,7 +7,6 @@ import pytest
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.simulation.brokers import controller_id
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.replicated_topic import replicated_topic
 
@@ -16,8 +15,7 @@ pytestmark = pytest.mark.virtual_time
 
 def _controller_with_slow_link(cluster: SimCluster) -> tuple[Broker, int]:
     """Return the controller, and a voter to which a transfer takes a while."""
-    controller = cluster.node(controller_id(cluster)).broker
-    assert controller is not None
+    (controller,) = (broker for broker in cluster.brokers() if broker.controller.active)
     target = min({1, 2, 3} - {controller.node_id})
     cluster.slow_down(controller.node_id, target, 0.1)
     return controller, target

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -14,6 +15,8 @@ from ottla.errors import ErrorCode
 T = TypeVar("T")
 
 RETRY_S = 0.25
+TRANSFER_S = 1.0
+"""The longest wait for a transfer, and the longest pause before the next one."""
 SETTING_CHANGES = 3
 SETTINGS = {
     "min.insync.replicas": ("1", "2", "3"),
@@ -126,6 +129,29 @@ class RemoveVoter(FaultKind):
         finally:
             await admin.close()
         return f"the quorum removed voter {node} and added it again"
+
+
+class TransferQuorum(FaultKind):
+    """Transfers the leadership of the metadata quorum again and again, also to and from nodes with other faults.
+
+    The controller refuses proposals during a transfer, and for a whole election timeout if the target does not answer.
+    """
+
+    needs_own_cluster = affects_all = True
+    occupies_nodes = False
+
+    async def apply_fault(self, injection: Injection) -> str:
+        loop, rng = asyncio.get_running_loop(), injection.rng
+        end_s = loop.time() + injection.seconds
+        async with Admin(injection.target.grpc) as admin:
+            while loop.time() < end_s and not injection.interrupted.is_set():
+                # Other faults make transfers fail, and a failed transfer disturbs the controller, too.
+                with suppress(ClientError, TimeoutError):
+                    async with asyncio.timeout(TRANSFER_S):
+                        await admin.transfer_quorum_leadership(rng.choice(injection.observer.hosts)[0])
+                await injection.hold(rng.uniform(0, TRANSFER_S))
+            leader = await _retry_request(injection, admin.transfer_quorum_leadership)
+        return f"the last transfer made node {leader} the leader of the quorum"
 
 
 async def _retry_request(

@@ -86,6 +86,8 @@ class FaultKind:
     """The fault needs a healthy cluster and overlaps with no other, because no cluster is expected to survive that."""
     overlaps_itself = True
     """Two faults of this kind may be active at once."""
+    occupies_nodes = True
+    """The fault waits until its nodes have no other fault, and they get no other one meanwhile."""
     affects_all = False
     """The role of the fault is always "all"."""
     extends_test = False

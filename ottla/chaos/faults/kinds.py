@@ -1,6 +1,13 @@
 """All kinds of faults, by their names in scenario files. docs/reference/chaos.md describes them."""
 
-from ottla.chaos.faults.administration import ChangeSettings, Reassign, RecreateTopic, RemoveVoter, TopicChurn
+from ottla.chaos.faults.administration import (
+    ChangeSettings,
+    Reassign,
+    RecreateTopic,
+    RemoveVoter,
+    TopicChurn,
+    TransferQuorum,
+)
 from ottla.chaos.faults.data import FileDamage, LoseData
 from ottla.chaos.faults.hardware import (
     HELD,
@@ -72,6 +79,7 @@ KINDS: dict[str, FaultKind] = {
     "change-settings": ChangeSettings(),
     "reassign": Reassign(),
     "remove-voter": RemoveVoter(),
+    "transfer-quorum": TransferQuorum(),
     "topic-churn": TopicChurn(),
     "recreate-topic": RecreateTopic(),
 }

@@ -83,7 +83,7 @@ class Nemesis:
             if fault.role == "controller" and self._observer.has_dedicated_controller:
                 self._warn_of_dedicated_controller()
                 continue
-            nodes = await self._choose_nodes(fault.role, rng)
+            nodes = await self._choose_nodes(fault, rng)
             if not nodes:
                 if not await self._wait_for_recovery():
                     return
@@ -108,7 +108,8 @@ class Nemesis:
             await self._wait_for_active()
 
     def _start_fault(self, number: int, fault: PlannedFault, nodes: tuple[int, ...], rng: random.Random) -> None:
-        self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
+        if KINDS[fault.kind].occupies_nodes:
+            self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
         failover = None
         if fault.until_failover:
             failover = FailoverCheck(
@@ -144,12 +145,13 @@ class Nemesis:
             async with asyncio.timeout(time - self._recorder.now()):
                 await self._interrupted.wait()
 
-    async def _choose_nodes(self, role: str, rng: random.Random) -> tuple[int, ...]:
+    async def _choose_nodes(self, fault: PlannedFault, rng: random.Random) -> tuple[int, ...]:
         """Wait until nodes without a fault have the role. Returns none if no node gets it after the other faults."""
+        may_stack = self._stacks_faults or not KINDS[fault.kind].occupies_nodes
         deadline = self._recorder.now() + self._recovery_s
         while self._recorder.now() < deadline:
-            nodes = await self._observer.nodes_with_role(role, rng)
-            if nodes and (self._stacks_faults or self._observer.faulty.keys().isdisjoint(nodes)):
+            nodes = await self._observer.nodes_with_role(fault.role, rng)
+            if nodes and (may_stack or self._observer.faulty.keys().isdisjoint(nodes)):
                 return nodes
             if self._observer.faulty:
                 deadline = self._recorder.now() + self._recovery_s
@@ -172,8 +174,9 @@ class Nemesis:
             recorder.record(
                 FaultInjected(recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence, fault.lasting)
             )
-            for node in injection.nodes:
-                self._observer.faulty.pop(node, None)
+            if KINDS[fault.kind].occupies_nodes:
+                for node in injection.nodes:
+                    self._observer.faulty.pop(node, None)
 
     async def _wait_for_active(self) -> None:
         if self._active:
