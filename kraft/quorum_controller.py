@@ -459,7 +459,7 @@ class QuorumController:
         assert isinstance(reply, HeartbeatReply), reply
         now_ms = self._now_ms()
         self._clocks.record_clock(request.node_id, request.wall_ms, now_ms)
-        comparison = self._clocks.compare(self._pending.brokers, now_ms)
+        comparison = self._clocks.compare(self._pending.brokers, self._pending.hosts(), now_ms)
         return msgspec.structs.replace(
             reply,
             median_ms=comparison.median_ms,

@@ -141,7 +141,12 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     for broker in cluster.brokers:
         problems += [f"node {broker.node_id} is degraded: {fault.description}" for fault in broker.degradations]
     wrong = [str(broker.node_id) for broker in cluster.brokers if broker.clock_off_ms]
-    if wrong:
+    if len(wrong) > 1 and all(broker.clock_off_ms or broker.fenced for broker in cluster.brokers):
+        problems.append(
+            f"no majority of the hosts agrees on the time, so nothing expires by age: compare the clocks of node "
+            f"{', '.join(wrong)}, and correct the wrong ones"
+        )
+    elif wrong:
         problems.append(f"the clock of node {', '.join(wrong)} differs from the others'")
     partitions = [
         (f"{topic.name}-{partition.partition}", partition) for topic in topics for partition in topic.partitions

@@ -3,16 +3,20 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
+from ottla.client.cluster_check import check_cluster
 from ottla.cluster.clocks import corrected_time
 from ottla.cluster.groups import coordinators
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
-from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.kraft.metadata.soft_state.broker_clocks import FRESH_MS, SKEW_MAX_MS
 from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.records.record import BatchBuilder
-from tests.simulation.brokers import TOPIC, create_topic, leader_id
+from tests.simulation.brokers import TOPIC, connect_clients, create_topic, leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
 from tests.simulation.object_storage.backed_up import numbered
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
@@ -284,3 +288,33 @@ async def test_a_start_with_a_wrong_clock_and_without_a_quorum_does_not_age_the_
         await cluster.start(1, 2, 3)
         await asyncio.sleep(5.0)
         assert starts(cluster) == {0}
+
+
+class UnevenHosts(ReplicatedTopic):
+    """Nodes 1, 4 and 5 share a host."""
+
+    def config(self, node: SimNode) -> NodeConfig:
+        return replace(super().config(node), broker_host="abcaa"[node.node_id - 1])
+
+
+@pytest.mark.parametrize(
+    ("down", "problem"),
+    [((), "the clock of node 1, 4, 5 differs"), ((3,), "no majority of the hosts agrees on the time")],
+)
+async def test_a_host_with_most_of_the_nodes_does_not_outvote_the_others(down: tuple[int, ...], problem: str) -> None:
+    cluster = UnevenHosts(1, 5, log_retention_check_interval_ms=500)
+    for node in cluster.nodes:
+        node.voters = (1, 2, 3)
+    cluster.start_all()
+    await until(lambda: all(node.serves for node in cluster.nodes), 30.0, "all nodes")
+    await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2, 3),)),)))
+    await cluster.fill(range(10))
+    await cluster.kill(*down)
+    await asyncio.sleep(FRESH_MS / 1000)
+    for node_id in (1, 4, 5):
+        cluster.node(node_id).clock_off_ms = 8 * DAY_MS
+    await asyncio.sleep(5.0)
+    assert {broker.node_id for broker in cluster.brokers() if agrees(broker)} == (set() if down else {2, 3})
+    assert await cluster.read() == numbered(range(10))
+    assert problem in "; ".join((await check_cluster(connect_clients(cluster))).problems)
+    await cluster.stop()

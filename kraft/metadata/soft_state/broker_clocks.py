@@ -1,11 +1,15 @@
 """Compares the brokers' wall clocks on the active controller. This is soft state from their heartbeats.
 
 Retention, offset expiry and tombstones depend on wall clocks: a clock that is days ahead would delete data that is
-hours old. The true time is unknown, so the majority's time is taken as right.
+hours old. The true time is unknown, so the majority's time is taken as right. The nodes of a host share its clock, so
+each host has one vote.
 """
 
 from collections.abc import Collection, Mapping
+from statistics import median_low
 from typing import NamedTuple
+
+from ottla.common.hosts import Host, Hosts
 
 SKEW_MAX_MS = 60_000
 """A clock that differs this much from the median counts as wrong; smaller differences come from networks and busy
@@ -18,11 +22,11 @@ class Comparison(NamedTuple):
     """The result of a comparison of the brokers' clocks."""
 
     median_ms: int
-    """The time by most clocks, in milliseconds since the epoch; -1 if they disagree or there is nothing to compare."""
+    """The time by most hosts, in milliseconds since the epoch; -1 if they disagree or there is nothing to compare."""
     off_ms: Mapping[int, int]
     """How far each wrong clock is ahead, by node. Without a majority it is the distance to the furthest clock."""
     alone: bool
-    """Whether there is only one broker."""
+    """Whether all brokers run on one host, so that there is no other clock."""
 
 
 class BrokerClocks:
@@ -37,18 +41,21 @@ class BrokerClocks:
         if wall_ms >= 0:
             self._offsets[node_id] = wall_ms - now_ms, now_ms
 
-    def compare(self, brokers: Collection[int], now_ms: int) -> Comparison:
+    def compare(self, brokers: Collection[int], hosts: Hosts, now_ms: int) -> Comparison:
         """Compare the clocks of the registered `brokers`. Those without a recent heartbeat do not count."""
-        if len(brokers) <= 1:
+        if hosts.count(brokers) <= 1:
             return Comparison(-1, {}, alone=True)
         clocks = {
             node_id: offset
             for node_id, (offset, heard_ms) in self._offsets.items()
             if node_id in brokers and now_ms - heard_ms <= FRESH_MS
         }
-        if len(clocks) <= 1:
+        by_host: dict[Host, list[int]] = {}
+        for node_id, offset in clocks.items():
+            by_host.setdefault(hosts.of(node_id), []).append(offset)
+        if len(by_host) <= 1:
             return Comparison(-1, {}, alone=False)
-        ordered = sorted(clocks.values())
+        ordered = sorted(map(median_low, by_host.values()))
         low, high = ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
         if high - low >= SKEW_MAX_MS:
             # There is no majority: if two clocks differ, either or both may be wrong.
