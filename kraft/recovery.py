@@ -73,17 +73,11 @@ async def continue_as_only_voter(store: RaftStore, node_id: int, address: str, r
     term = max(survivor.term, store.hard_state.term) + TERMS
     own = Member(node_id, address, directory_id=store.metadata_directory_id)
     alone = Membership((own,), recoveries=survivor.membership.recoveries + 1)
+    changes = recovery_records(survivor.image, node_id, rng, next_offset=survivor.entry + 3)
     entries = (
         Entry(survivor.entry + 1, term, EntryKind.NOOP, rng.randbytes(TERM_ID_BYTES)),
         Entry(survivor.entry + 2, term, EntryKind.MEMBERSHIP, alone.encode()),
-        Entry(
-            survivor.entry + 3,
-            term,
-            EntryKind.COMMAND,
-            records.encode(
-                recovery_records(survivor.image, node_id, next_offset=survivor.entry + 3), survivor.image.metadata_level
-            ),
-        ),
+        Entry(survivor.entry + 3, term, EntryKind.COMMAND, records.encode(changes, survivor.image.metadata_level)),
     )
     persist = Persist(1, HardState(term, node_id), snapshot=None, truncate_from=None, entries=entries)
     await store.persist(deque([persist]))

@@ -6,6 +6,7 @@ from ottla.kraft.metadata.config_definitions import CLUSTER_ONLY_KEYS
 from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.errors import FeatureUpdateFailedError
+from ottla.kraft.metadata.producer_ids import next_free_id
 from ottla.kraft.metadata.records import CLUSTER, LATEST_METADATA_LEVEL, ClusterId, Config, FeatureLevel, ProducerIds
 from ottla.kraft.metadata.replies import Done, MetadataLevelUpdated, ProducerIdBlock
 from ottla.kraft.metadata.requests import AllocateProducerIds, Bootstrap, ReadIndex, UpdateMetadataLevel
@@ -73,7 +74,7 @@ def allocate_producer_ids(draft: Draft, request: AllocateProducerIds) -> Control
 
     No block is allocated twice, so a block that an earlier incarnation of the node requested is only wasted.
     """
-    first = draft.image.next_producer_id
+    first = next_free_id(draft.image.next_producer_id, draft.rng)
     draft.emit(
         ProducerIds(next_id=first + PRODUCER_ID_BLOCK, broker=request.node_id, broker_epoch=request.broker_epoch)
     )

@@ -10,23 +10,23 @@ from ottla.kraft.metadata import brokers
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.partition_change import RequestedReplicas
+from ottla.kraft.metadata.producer_ids import id_after_jump
 from ottla.kraft.metadata.records import PartitionChange, ProducerIds, Record
 from ottla.kraft.metadata.remote_changes import begin_searches
 from ottla.kraft.metadata.requests import FenceBroker
 
 LEADER_EPOCHS = 10_000
-PRODUCER_IDS = 1_000_000_000
 
 
-def recovery_records(image: MetadataImage, survivor: int, *, next_offset: int) -> list[Record]:
+def recovery_records(image: MetadataImage, survivor: int, rng: random.Random, *, next_offset: int) -> list[Record]:
     """Return records that fence the other brokers, so that the survivor leads the partitions that it was in sync with,
     and that increase epochs and ids.
 
     A partition that it was not in sync with waits for another replica, or for an unclean election. The
     survivor's ISRs may be outdated, so every leader may lack acknowledged records, as after an unclean election.
     """
-    draft = Draft(image, random.Random(0), {}, next_offset)
-    draft.emit(ProducerIds(next_id=image.next_producer_id + PRODUCER_IDS))
+    draft = Draft(image, rng, {}, next_offset)
+    draft.emit(ProducerIds(next_id=id_after_jump(image.next_producer_id, rng)))
     # The other nodes of its host are likely to return. They are fenced last, so that they stay eligible leaders.
     same_host = image.hosts().nodes_on_host_of(survivor)
     for node_id, broker in sorted(image.brokers.items(), key=lambda item: item[0] in same_host):

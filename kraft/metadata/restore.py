@@ -17,7 +17,8 @@ from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import config_layers, store_url, topic_resource, topic_value
 from ottla.kraft.metadata.errors import InvalidRequestError, TopicExistsError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
-from ottla.kraft.metadata.recovery import LEADER_EPOCHS, PRODUCER_IDS
+from ottla.kraft.metadata.producer_ids import id_after_jump
+from ottla.kraft.metadata.recovery import LEADER_EPOCHS
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, URL_KEY
 from ottla.kraft.metadata.remote_log import RemoteLog, RemoteState, stays_local
 from ottla.kraft.metadata.replies import Restored
@@ -77,7 +78,8 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
         draft.emit(r.RestoreState(key=request.key, ends=_incomplete_ends(request)))
         # The cluster's own restore points lack these topics, so the next one is due.
         draft.emit(r.LastRestorePoint(loss_reports=image.last_restore_point.loss_reports))
-        draft.emit(r.ProducerIds(next_id=max(image.next_producer_id, request.saved.next_producer_id) + PRODUCER_IDS))
+        next_id = max(image.next_producer_id, request.saved.next_producer_id)
+        draft.emit(r.ProducerIds(next_id=id_after_jump(next_id, draft.rng)))
         for record in (*_settings(request.saved, image, hosts), *_access(request.saved, image)):
             draft.emit(record)
     elif image.restore.is_complete:

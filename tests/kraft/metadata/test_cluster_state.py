@@ -7,6 +7,7 @@ import pytest
 
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import cluster_state, replies
+from ottla.kraft.metadata.cluster_state import allocate_producer_ids
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.errors import (
@@ -19,7 +20,7 @@ from ottla.kraft.metadata.errors import (
     UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import EMPTY_IMAGE
-from ottla.kraft.metadata.records import CLUSTER, LATEST_METADATA_LEVEL, ClusterId, FeatureLevel
+from ottla.kraft.metadata.records import CLUSTER, LATEST_METADATA_LEVEL, ClusterId, FeatureLevel, ProducerIds
 from ottla.kraft.metadata.requests import (
     AllocateProducerIds,
     Bootstrap,
@@ -92,9 +93,27 @@ def test_producer_ids_are_allocated_once() -> None:
         lab.call(AllocateProducerIds(node_id=node_id, broker_epoch=lab.epoch(node_id)), replies.ProducerIdBlock)
         for node_id in (1, 2, 1)
     ]
-    assert [(block.first_id, block.count) for block in blocks] == [(0, 1000), (1000, 1000), (2000, 1000)]
+    first_id = blocks[0].first_id
+    assert [(block.first_id - first_id, block.count) for block in blocks] == [(0, 1000), (1000, 1000), (2000, 1000)]
     registering = lab.call(AllocateProducerIds(node_id=1, broker_epoch=-1), replies.ProducerIdBlock)
-    assert registering.first_id == 3000
+    assert registering.first_id == first_id + 3000
+
+
+@pytest.mark.parametrize("allocated", [0, 5000])
+def test_each_cluster_counts_producer_ids_from_a_random_one(allocated: int) -> None:
+    """A producer may outlive its cluster. Release 0.1.0 has allocated ids from 0."""
+    lab = Lab(1)
+    if allocated:
+        lab.commit([ProducerIds(next_id=allocated)])
+    first_ids = set()
+    for seed in range(20):
+        draft = Draft(lab.image, random.Random(seed), {}, len(lab.log))
+        result = allocate_producer_ids(draft, AllocateProducerIds(node_id=1, broker_epoch=-1))
+        assert isinstance(result.reply, replies.ProducerIdBlock)
+        assert result.records == [ProducerIds(next_id=result.reply.first_id + result.reply.count, broker=1)]
+        first_ids.add(result.reply.first_id)
+    assert len(first_ids) == 20
+    assert 2**40 <= min(first_ids) < max(first_ids) < 2**52
 
 
 def test_internal_requests_are_not_accepted_from_the_network() -> None:

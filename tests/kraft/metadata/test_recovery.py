@@ -4,8 +4,9 @@ import random
 from collections import deque
 
 from ottla.kraft.metadata.delta import MetadataDelta
+from ottla.kraft.metadata.producer_ids import FIRST_IDS, JUMPS
 from ottla.kraft.metadata.records import ProducerIds, encode
-from ottla.kraft.metadata.recovery import LEADER_EPOCHS, PRODUCER_IDS, recovery_records
+from ottla.kraft.metadata.recovery import LEADER_EPOCHS, recovery_records
 from ottla.kraft.raft.messages import Entry, EntryKind, HardState
 from ottla.kraft.raft.ready import Persist
 from ottla.kraft.recovery import continue_as_only_voter, read_metadata
@@ -21,12 +22,12 @@ def test_the_survivor_leads_its_in_sync_partitions_in_unused_leader_epochs() -> 
     lab.create("orders", (1, 2, 3), (2, 3, 1))
     lab.create("elsewhere", (1, 2))
     before = lab.image
-    records = recovery_records(before, 3, next_offset=before.offset + 1)
+    records = recovery_records(before, 3, random.Random(0), next_offset=before.offset + 1)
     delta = MetadataDelta(before)
     delta.replay_all(records)
     after = delta.apply(before.offset + 1, before.term + 1)
     check_step(before, after, records)
-    assert after.next_producer_id >= before.next_producer_id + PRODUCER_IDS
+    assert after.next_producer_id >= before.next_producer_id + JUMPS.start
     for topic, number, new in after.partitions():
         old = before.partition(topic.topic_id, number)
         assert old is not None
@@ -38,7 +39,7 @@ def test_the_survivor_leads_its_in_sync_partitions_in_unused_leader_epochs() -> 
 def test_another_node_of_the_survivors_host_leads_when_it_returns() -> None:
     lab = Lab(4, hosts="aabc")
     lab.create("orders", (2, 3, 4))
-    lab.commit(recovery_records(lab.image, 1, next_offset=len(lab.log)))
+    lab.commit(recovery_records(lab.image, 1, random.Random(0), next_offset=len(lab.log)))
     lab.start(2)
     assert lab.partition("orders", 0).leader == 2
 
@@ -57,4 +58,18 @@ async def test_a_survivor_continues_from_its_snapshot_and_the_entries_after_it()
     assert (before.entry, before.membership, before.image.next_producer_id) == (4, snapshot.membership, 5000)
     disk.crash()
     after = read_metadata(await RaftStore.open(disk))
-    assert (after.membership.recoveries, after.image.next_producer_id) == (1, 5000 + PRODUCER_IDS)
+    assert after.membership.recoveries == 1
+    assert after.image.next_producer_id >= FIRST_IDS.start
+
+
+def test_two_recoveries_from_the_same_metadata_allocate_different_producer_ids() -> None:
+    lab = Lab(3)
+    lab.commit([ProducerIds(next_id=FIRST_IDS[-1])])
+    next_ids = {
+        record.next_id
+        for seed in range(20)
+        for record in recovery_records(lab.image, 1, random.Random(seed), next_offset=len(lab.log))
+        if isinstance(record, ProducerIds)
+    }
+    assert len(next_ids) == 20
+    assert FIRST_IDS[-1] + JUMPS.start <= min(next_ids) < max(next_ids) < 2**52
