@@ -69,6 +69,8 @@ class Workload(_Section, frozen=True):
     """Each seed runs only some of the clients."""
     timestamp_age: Annotated[float, Meta(gt=0, le=10**9)] | None = None
     """The timestamps of the records are so many seconds old, except those of `publish`."""
+    padding_bytes: Annotated[int, Meta(ge=0, le=100_000)] = 0
+    """Each record has a header of so many random bytes, except those of `publish`."""
 
     def for_seed(self, seed: int) -> "Workload":
         """Return the clients of a seed. With `swarm`, these are one producer and one other choice from the lists.
@@ -78,7 +80,8 @@ class Workload(_Section, frozen=True):
         if not self.swarm:
             return self
         rng = random.Random(f"{seed} swarm")
-        producers = (rng.choice(self.producers),)
+        padded = [kind for kind in self.producers if kind != "publish"] if self.padding_bytes else []
+        producers = (rng.choice(padded or self.producers),)
         registers = replace(self, producers=producers, consumers=(), groups=())
         alone = replace(registers, offset_clients=0, kafka_offset_clients=0, metadata_clients=0)
         return rng.choice(

@@ -49,6 +49,7 @@ class KafkaWorkloadProducer:
     def __init__(self, setup: ClientSetup) -> None:
         self._topic = setup.topic
         self._timestamp_ms = setup.timestamp_ms
+        self._padding = setup.padding
         settings = {
             **KafkaClient(setup.bootstrap).librdkafka_settings(),
             "acks": 1 if setup.kind.endswith("acks-1") else "all",
@@ -91,6 +92,7 @@ class KafkaWorkloadProducer:
                 self._topic,
                 value.encode(),
                 partition=partition,
+                headers=[*self._padding],
                 timestamp=self._timestamp_ms(),
                 on_delivery=lambda *args: result.set_result(args),
             )

@@ -44,7 +44,9 @@ class ClientSetup(NamedTuple):
     timestamp_age_s: float = 0
     delivery_timeout_s: float = 60
     padding: Sequence[tuple[str, bytes]] = ()
-    """Headers of each record of the simulator's producers, which then compress their batches."""
+    """Headers of each record, except those of `publish`."""
+    compresses: bool = False
+    """Whether the simulator's producers compress their batches."""
     consumer_config: Mapping[str, str] = {}
     """Settings of librdkafka's consumer."""
 

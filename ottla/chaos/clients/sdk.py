@@ -25,7 +25,7 @@ class SdkWorkloadProducer:
             setup.bootstrap,
             acks="leader" if setup.kind.endswith("acks-1") else "all",
             idempotent=setup.kind == "grpc",
-            compression="zstd" if setup.padding else "none",
+            compression="zstd" if setup.compresses else "none",
             delivery_timeout_s=setup.delivery_timeout_s,
             rng=random.Random(setup.seed),
         )

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import random
 from collections.abc import Callable
 
 from ottla.chaos.clients.libraries import available_kind
@@ -36,6 +37,9 @@ class WorkloadClients:
         large_records: bool = False,
     ) -> None:
         self._padding = [("padding", bytes(MAX_UNPACKED_BYTES_PER_STEP))] if large_records else []
+        if workload.padding_bytes:
+            self._padding.append(("random", random.Random(seed).randbytes(workload.padding_bytes)))
+        self._compresses = large_records
         self._workload = workload.for_seed(seed)
         self._target = target
         self._topic = topic
@@ -70,6 +74,7 @@ class WorkloadClients:
             producer_config=self._workload.producer_config,
             timestamp_age_s=self._workload.timestamp_age or 0,
             padding=self._padding,
+            compresses=self._compresses,
             consumer_config=self._workload.consumer_config,
         )
 

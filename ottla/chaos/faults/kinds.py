@@ -51,6 +51,7 @@ KINDS: dict[str, FaultKind] = {
     "minority": NetworkPartition("minority"),
     "slow": LinkFault("all", "delay", "messages delayed by {:g} s", 0.01, 0.05, 0.2),
     "throttle": LinkFault("all", "throttle", "messages limited to {:g} bytes/s", 2000, 20_000),
+    "wrong-mtu": LinkFault("all", "mtu", "dropped messages of more than {:g} bytes", 1400),
     "breaking-connections": LinkFault("all", "reset", "connections reset", 0.05, 0.3),
     "half-open": LinkFault("all", "half-open", "streams that went silent"),
     "late-responses": ResponseFault("cut", "responses held back"),

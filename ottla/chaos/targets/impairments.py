@@ -24,6 +24,7 @@ ImpairmentKind = Literal[
     "reset",
     "half-open",
     "throttle",
+    "mtu",
     "slow-sync",
     "failing-sync",
     "failing-io",
@@ -51,6 +52,7 @@ class Impairment(NamedTuple):
     - seconds for delay, slow-sync and jump;
     - a probability for reset and failing-io;
     - bytes per second for throttle;
+    - bytes for mtu;
     - a factor for drift.
     """
 
@@ -110,6 +112,8 @@ class Impairments(Links):
         if opened_s < self._half_open_s.get((source, target), -inf) and self.hit("half-open", source, target):
             await asyncio.sleep(MAX_WAIT_S)
             raise PeerGoneError(f"the connection from node {source} to node {target} has timed out")
+        if size > self.amount("mtu", source, target) and self.hit("mtu", source, target):
+            await self._retransmit(source, target, size)
         if self.hit_by_chance("reset", source, target):
             raise PeerGoneError(f"the connection from node {source} to node {target} was reset")
         if delay_s := self.hit("delay", source, target):
@@ -118,6 +122,14 @@ class Impairments(Links):
             await asyncio.sleep(size / bytes_per_s)
         if self.hit("cut", source, target):
             await super().pass_through(source, target)
+
+    async def _retransmit(self, source: int, target: int, size: int) -> None:
+        """Hold a frame back until the link carries its size. Raises PeerGoneError after `MAX_WAIT_S`."""
+        for _ in range(round(MAX_WAIT_S / HANG_POLL_S)):
+            await asyncio.sleep(HANG_POLL_S)
+            if not 0 < self.amount("mtu", source, target) < size:
+                return
+        raise PeerGoneError(f"the link from node {source} to node {target} drops messages of {size} bytes")
 
 
 class ImpairedClock:

@@ -160,7 +160,7 @@ class _BatchSender:
         builder = BatchBuilder()
         for value in values:
             builder.append(self._setup.timestamp_ms(), None, value.encode(), self._setup.padding)
-        compression = Compression.ZSTD if self._setup.padding else Compression.NONE
+        compression = Compression.ZSTD if self._setup.compresses else Compression.NONE
         if self._is_idempotent:
             records = builder.build(
                 producer_id=self._producer_id,
