@@ -1,15 +1,18 @@
-"""Measures this broker's disk and links for its heartbeats. The controller compares the brokers (`health_judge`)."""
+"""Measures this broker's disk, links and replication for its heartbeats. The controller judges (`health_judge`)."""
 
 import asyncio
 import logging
 from collections import deque
 from contextlib import closing
 
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.network import PeerGoneError, PeerNetwork, PeerRefusedError
 from ottla.cluster.peers.raft_links import PING
+from ottla.cluster.replication.late_replicas import SAMPLE_MS, LateReplicas
+from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
@@ -24,6 +27,7 @@ log = get_logger("health")
 
 CHECK_S = 0.25
 PING_S = 1.0
+PARTITIONS_PER_STEP = 500
 WINDOW_MS = 2000
 """A duration is the shortest of the attempts that have ended in this time."""
 PROBE_FILE = "sync-probe"
@@ -74,7 +78,7 @@ class Stopwatch:
 
 
 class HealthMonitor:
-    """Pings the other brokers, times syncs when one was slow, and checks that files can be opened."""
+    """Watches replication, pings the other brokers, times syncs when one was slow, and checks that files open."""
 
     def __init__(
         self,
@@ -101,6 +105,7 @@ class HealthMonitor:
         self._loads_ms: deque[int] = deque(maxlen=LOAD_SECONDS)
         self._lacks_descriptors = False
         self._probe_due = asyncio.Event()
+        self._late_replicas = LateReplicas()
 
     def measurements(self) -> Measurements:
         """Return the measurements for a heartbeat."""
@@ -114,6 +119,7 @@ class HealthMonitor:
             },
             write_load_ms=sum(self._loads_ms) // LOAD_SECONDS,
             lacks_descriptors=self._lacks_descriptors,
+            lateness=self._late_replicas.lateness,
         )
 
     def last_sync_s(self, within_s: float) -> float:
@@ -132,6 +138,7 @@ class HealthMonitor:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_syncs())
             tasks.create_task(self._probe_syncs())
+            tasks.create_task(self._watch_replication())
             while True:
                 await asyncio.sleep(1.0)
                 written_bytes, written_logs = self._replicas.disk_guard.take_writes()
@@ -141,6 +148,20 @@ class HealthMonitor:
                     if node_id not in self._pings and self._is_live_peer(node_id):
                         self._pings[node_id] = Stopwatch(SLOW_ROUND_TRIP_MS)
                         tasks.create_task(self._ping(node_id))
+
+    async def _watch_replication(self) -> None:
+        late_replicas = self._late_replicas
+        while True:
+            await asyncio.sleep(SAMPLE_MS / 1000)
+            async for partition in in_slices(list(self._replicas.partitions.values()), PARTITIONS_PER_STEP):
+                if isinstance(state := partition.role, LeaderState):
+                    end_offset = partition.log.log_end_offset
+                    if state.high_watermark < end_offset or len(state.isr) < len(state.replicas):
+                        late_replicas.note_partition(
+                            partition.identity, state, end_offset, has_waiters=partition.has_waiters
+                        )
+            brokers = self._metadata.image.brokers
+            late_replicas.end_sample([node_id for node_id, broker in brokers.items() if broker.eligible])
 
     def _is_live_peer(self, node_id: int) -> bool:
         broker = self._metadata.image.brokers.get(node_id)

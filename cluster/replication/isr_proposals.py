@@ -19,7 +19,7 @@ from ottla.cluster.replication.partition_state import NONE_DEGRADED, DegradedFol
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.degradation import DELAYS_COMMITS, Health
+from ottla.kraft.metadata.degradation import DELAYS_COMMITS, Health, Reason
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.isr_changes import DEFINITE_REFUSALS
 
@@ -268,8 +268,8 @@ class IsrProposals:
 
 
 def _followers(health: Health, leader_id: int) -> DegradedFollowers:
-    unreachable = health.unreachable_from(leader_id)
-    avoided = (health.brokers(DELAYS_COMMITS) - {leader_id}) | unreachable
+    avoided = (health.brokers(DELAYS_COMMITS) - {leader_id}) | health.unreachable_from(leader_id)
+    unreachable = health.unreachable_from(leader_id, [Reason.BROKEN_LINK])
     return DegradedFollowers(avoided, unreachable, frozenset(health.stopping)) if avoided else NONE_DEGRADED
 
 

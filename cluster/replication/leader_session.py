@@ -111,7 +111,7 @@ class LeaderSession:
             for number in frame.no_room:
                 self._note_disk_full(number)
             for number in frame.unsubscribe:
-                self._close(number)
+                self._unsubscribe(number)
             if frame.subscribe:
                 await self._subscribe_all(frame.subscribe)
             for ack in frame.acks:
@@ -186,6 +186,15 @@ class LeaderSession:
         partition.leader().follower_starts_at(self._follower, request.local_start_offset)
         self._acked(subscription, request.flushed_offset)
         self._mark_ready(number)
+
+    def _unsubscribe(self, number: int) -> None:
+        subscription = self._subscriptions.by_number.get(number)
+        if subscription is None:
+            return
+        state = subscription.partition.role
+        if isinstance(state, LeaderState) and state.leader_epoch == subscription.leader_epoch:
+            state.follower_was_sent(self._follower, 0)
+        self._close(number)
 
     def _note_disk_full(self, number: int) -> None:
         subscription = self._subscriptions.by_number.get(number)
@@ -288,6 +297,7 @@ class LeaderSession:
             if read is None:
                 return None
             batches, subscription.next_offset = read.batches, read.next_offset
+            state.follower_was_sent(self._follower, read.next_offset)
             if catches_up:
                 self._charge_catch_up(subscription, len(batches))
             times = partition.log.append_times(read.next_offset - 1)

@@ -20,7 +20,7 @@ class DegradedFollowers(NamedTuple):
     avoided: frozenset[int] = frozenset()
     """They are in an ISR only if it has too few other members."""
     unreachable: frozenset[int] = frozenset()
-    """The avoided ones whose links to the leader are broken or slow."""
+    """The avoided ones whose links to the leader are broken."""
     stopping: frozenset[int] = frozenset()
     """Brokers that wait for permission to stop. An ISR cannot count on them."""
 
@@ -98,6 +98,8 @@ class FollowerProgress(msgspec.Struct):
     """Its log start when it subscribed. This is above the leader's if the leader has missed a deletion."""
     lagged_ms: int = 0
     """When the leader last proposed to remove it from the ISR because of its lag."""
+    sent_offset: int = 0
+    """The end of the last records that it was sent, even if their stream has broken; 0 if it has refused them."""
 
     def note_position(self, log_end_offset: int, now_ms: int) -> None:
         """Update the lag after `end_offset` has moved while the leader's log ends at `log_end_offset`."""
@@ -237,6 +239,7 @@ class LeaderState(msgspec.Struct):
         if broker_epoch > progress.broker_epoch:
             progress.broker_epoch = broker_epoch
             progress.end_offset = progress.mark_offset = -1
+            progress.sent_offset = 0
         progress.end_offset = max(progress.end_offset, end_offset)
         progress.note_position(log_end_offset, now_ms)
         return self.advance_high_watermark()
@@ -346,6 +349,11 @@ class LeaderState(msgspec.Struct):
         """Record the first offset that a follower can serve to consumers."""
         if replica in self.followers:
             self.followers[replica].local_start_offset = local_start_offset
+
+    def follower_was_sent(self, replica: int, end_offset: int) -> None:
+        """Record the end of the records that a follower must store soon."""
+        if replica in self.followers:
+            self.followers[replica].sent_offset = end_offset
 
     def without_room(self, leaving: frozenset[int]) -> frozenset[int]:
         """Return ISR members with full disks, as many as can be removed in addition to `leaving`.

@@ -126,6 +126,7 @@ class FetchService:
         remote: Callable[[], RemoteTier] | None = None,
     ) -> None:
         self._remote = remote
+        self._partitions = partitions
         self._find = partitions.find
         self._traffic = traffic or TrafficCounters()
 
@@ -155,6 +156,8 @@ class FetchService:
                 partition.leader()
             elif not isinstance(partition.role, LeaderState):
                 require_known_gaps(partition)
+                if request.offset >= partition.high_watermark:
+                    self._partitions.require_in_sync(partition)
             if reader.near is not None:
                 redirect = _preferred_replica(partition, request, reader.near)
                 if redirect is not None:

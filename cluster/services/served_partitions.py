@@ -66,6 +66,16 @@ class ServedPartitions:
             return None
         return identity if self._authorizer.allows(caller, request, TOPIC, topic) else None
 
+    def require_in_sync(self, partition: Partition) -> None:
+        """Raise NotLeaderOrFollowerError for a replica outside the ISR. A reader might wait for its records forever."""
+        registration = self._metadata.image.partition(*partition.identity)
+        if registration is not None and self._node_id not in registration.isr:
+            raise NotLeaderOrFollowerError(
+                f"node {self._node_id} is not in sync with {partition.name}: read from its leader",
+                registration.leader,
+                registration.leader_epoch,
+            )
+
     def serve(self, topic: str, index: int) -> Partition:
         """Return a partition of this broker without authorization. Raises UnknownTopicOrPartitionError,
         NotLeaderOrFollowerError.

@@ -33,7 +33,7 @@ _DESCRIPTIONS = {
     Reason.NO_FILE_DESCRIPTORS: "it cannot open more files",
     Reason.SLOW_DISK: "its disk is far slower than the others'",
     Reason.SLOW_RESPONSES: "it responds far more slowly than the others",
-    Reason.SLOW_LINK: "its link to node {} is far slower than the other links",
+    Reason.SLOW_LINK: "records wait for seconds to be replicated between it and node {}",
     Reason.BROKEN_LINK: "its link to node {} is broken",
 }
 
@@ -57,6 +57,19 @@ class Degradation(Struct, frozen=True, array_like=True):
         return _DESCRIPTIONS[self.reason].format(self.peer_id)
 
 
+class Lateness(Struct, frozen=True, array_like=True):
+    """How the records of a leader have waited for one broker, which may be the leader itself.
+
+    A broker is late while a record has waited a second for it (`cluster/replication/late_replicas.py`).
+    """
+
+    recent_ms: Milliseconds
+    """For how much of the last ten seconds it was late."""
+    is_late: bool
+    holds_up_commits: bool
+    """It is late, and a high watermark waits for it."""
+
+
 class Measurements(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What a broker has measured in the last seconds. A duration is the shortest of several attempts."""
 
@@ -67,6 +80,8 @@ class Measurements(Struct, frozen=True, kw_only=True, omit_defaults=True):
     write_load_ms: Milliseconds = 0
     """How long a modest disk would work on what this broker writes in a second."""
     lacks_descriptors: bool = False
+    lateness: Mapping[int, Lateness] = {}
+    """The brokers that were late recently with the records that this one leads."""
 
 
 class Health(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -97,10 +112,10 @@ class Health(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the degraded brokers and the ends of broken and slow links. Elections prefer other brokers."""
         return frozenset(node_id for fault in self.degradations for node_id in fault.nodes)
 
-    def unreachable_from(self, node_id: int) -> frozenset[int]:
-        """Return the brokers whose links to this one are broken or slow."""
-        ends = (end for fault in self.degradations if node_id in fault.nodes for end in fault.nodes)
-        return frozenset(ends) - {node_id}
+    def unreachable_from(self, node_id: int, reasons: Container[Reason] = frozenset(Reason)) -> frozenset[int]:
+        """Return the brokers whose links to this one are bad for one of these reasons."""
+        faults = (fault for fault in self.degradations if node_id in fault.nodes and fault.reason in reasons)
+        return frozenset(end for fault in faults for end in fault.nodes) - {node_id}
 
     def relay(self, source: int, target: int, brokers: Iterable[int]) -> int | None:
         """Return a broker with good links to both ends of a bad link, if possible a healthy one. Otherwise None."""

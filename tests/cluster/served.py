@@ -22,6 +22,9 @@ class Served(ServedPartitions):
     def find_pending(self, caller: Caller, request: str, topic: str, index: int) -> None:
         return None
 
+    def require_in_sync(self, partition: Partition) -> None:
+        """All partitions of a test are in sync."""
+
     def serve(self, topic: str, index: int) -> Partition:
         return self._found(topic, index)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import random
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, NoReturn
@@ -9,18 +10,22 @@ from typing import Any, NoReturn
 import grpc.aio
 import pytest
 
+from ottla.chaos.targets.impairments import Impairment, ImpairmentKind, Impairments
 from ottla.client.admin import Admin
 from ottla.client.cluster_check import check_cluster
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError
 from ottla.client.producer import Producer
 from ottla.client.repair import scrub_cluster
+from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.services.fetch import FetchClient, FetchPosition
 from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.soft_state import health_judge
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
+from ottla.storage.disk_reads import BLOCKING
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2 import PublishRequest
@@ -46,6 +51,7 @@ class Cluster(SimCluster):
             node.disk.sync_seconds = FAST_SYNC_S
         self.bootstrap = connect_clients(self)
         self.producer = Producer(self.bootstrap)
+        self.impairments = Impairments(random.Random(seed))
 
     @property
     def image(self) -> MetadataImage:
@@ -72,6 +78,12 @@ class Cluster(SimCluster):
 
     def slow_disk(self, node_id: int, sync_s: float) -> None:
         self.node(node_id).disk.sync_seconds = (0.9 * sync_s, 1.1 * sync_s)
+
+    def impair_links(self, node_ids: Sequence[int], kind: ImpairmentKind, amount: float) -> None:
+        """Impair all links of these nodes, and no others. It replaces the links that `cut` changes."""
+        links = [(source, target) for source in self.ids for target in self.ids if {source, target} & {*node_ids}]
+        self.network.links = self.impairments
+        self.impairments.set_fault(0, [Impairment(kind, *link, amount) for link in links])
 
     async def seconds_until_fast(self, seconds: int = 20, interval_s: float = 1.0, size: int = 100) -> float:
         """Write for some seconds. Returns when the last slow acknowledgement arrived, 0 if all were fast."""
@@ -280,6 +292,108 @@ async def test_a_leader_that_reaches_too_few_followers_is_replaced(nodes: int, m
         assert 0 < await cluster.seconds_until_fast(12) <= 7.0
         assert cluster.partition().leader != leader
         await cluster.assert_quiet()
+
+
+@pytest.mark.parametrize("role", ["leader", "follower", pytest.param("controller and leader", marks=CI)])
+@pytest.mark.parametrize(("kind", "amount"), [("mtu", 1400), pytest.param("throttle", 10_000, marks=CI)])
+async def test_a_node_that_answers_pings_but_cannot_replicate_is_replaced(
+    role: str, kind: ImpairmentKind, amount: float
+) -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, role)
+        await cluster.create(cluster.partition().replicas, "idle")
+        cluster.impair_links([victim], kind, amount)
+        assert 0 < await cluster.seconds_until_fast(30, size=20_000) <= RECOVERY_S
+        assert victim not in (*cluster.partition().isr, *cluster.partition("idle").isr)
+        assert any("records wait for seconds" in text for text in (await check_cluster(cluster.bootstrap)).problems)
+        cluster.impair_links([], kind, amount)
+        await until(lambda: victim in cluster.partition().isr, 20.0, "its return")
+        await until(lambda: cluster.partition().leader == cluster.partition().preferred_leader, 10.0, "a rebalance")
+
+
+@CI
+@pytest.mark.parametrize("role", ["leader", "controller and leader"])
+async def test_a_leader_is_replaced_although_its_links_drop_the_metadata_that_says_so(role: str) -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, role)
+        wide = NewTopic(name="wide", assignments=(cluster.partition().replicas,) * 50)
+        await cluster.brokers()[0].admin.change(ANYBODY, CreateTopics(topics=(wide,)), 5.0)
+        await asyncio.sleep(1.0)
+        cluster.impair_links([victim], "mtu", 1400)
+        assert 0 < await cluster.seconds_until_fast(30, size=20_000) <= RECOVERY_S
+        assert victim not in cluster.partition().isr
+
+
+async def test_a_follower_outside_the_isr_sends_its_readers_to_the_leader() -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, "follower")
+        cluster.impair_links([victim], "mtu", 1400)
+        await cluster.seconds_until_fast(8, size=20_000)
+        broker = cluster.node(victim).broker
+        assert broker is not None
+        position, reader = FetchPosition(TOPIC, 0, 0, -1, 1000), FetchClient(any_replica=True)
+        fetched = broker.fetch.read(ANYBODY, position, 1000, reader=reader, reads=BLOCKING)
+        assert isinstance(fetched.error, NotLeaderOrFollowerError)
+
+
+async def test_an_eligible_replica_replaces_a_leader_that_is_alone_in_the_isr() -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, "leader")
+        offset = (await cluster.producer.send_and_wait(TOPIC, b"committed", partition=0)).offset
+        for broker in cluster.brokers():
+            broker.replicas.set_lag_time_max(500)
+        await asyncio.sleep(15.0)
+        cluster.impair_links([victim], "mtu", 1400)
+        sent = await cluster.producer.send(TOPIC, bytes(20_000), partition=0)
+        await until(lambda: cluster.partition().isr == (victim,), 3.0, "an ISR without followers")
+        async with asyncio.timeout(RECOVERY_S):
+            assert (await sent).offset == offset + 1
+        assert (cluster.partition().leader != victim, cluster.image.unclean_elections) == (True, 0)
+
+
+@CI
+@pytest.mark.parametrize("role", ["leader", "follower"])
+async def test_a_node_whose_disk_is_slow_only_for_records_is_replaced(
+    role: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, role)
+        sync = cluster.node(victim).disk.sync
+
+        async def slow_sync(files: Sequence[Any]) -> None:
+            await asyncio.sleep(sum(len(file.node.content) - len(file.node.durable) for file in files) / 10_000)
+            await sync(files)
+
+        monkeypatch.setattr(cluster.node(victim).disk, "sync", slow_sync)
+        assert 0 < await cluster.seconds_until_fast(40, size=20_000) <= RECOVERY_S
+        assert victim not in cluster.partition().isr
+
+
+async def test_a_follower_behind_a_slow_link_returns_when_it_is_needed() -> None:
+    async with running() as cluster:
+        controller, victim, other = cluster.roles()
+        await cluster.create([controller, victim, other])
+        cluster.impair_links([victim], "throttle", 10_000)
+        await cluster.seconds_until_fast(12, interval_s=3.0, size=25_000)
+        assert victim not in cluster.partition().isr
+        broker = cluster.node(other).broker
+        assert broker is not None
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(cluster.seconds_until_fast(21, interval_s=3.0, size=25_000))
+            async with asyncio.timeout(RECOVERY_S):
+                await broker.stop_permission.wait(60.0)
+            assert victim in cluster.partition().isr
+
+
+@CI
+async def test_an_overload_of_all_links_does_not_rotate_the_leader() -> None:
+    async with running() as cluster:
+        await with_victim(cluster, "leader")
+        cluster.impair_links(cluster.ids, "throttle", 10_000)
+        await cluster.seconds_until_fast(60, interval_s=3.0, size=25_000)
+        assert (cluster.partition().leader_epoch, len(cluster.partition().isr)) == (1, 3)
+        await cluster.seconds_until_fast(420, interval_s=3.0, size=25_000)
+        assert cluster.partition().leader_epoch <= 6, "the pauses between the changes grow"
 
 
 @pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=CI)])

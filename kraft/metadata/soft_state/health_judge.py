@@ -1,8 +1,13 @@
 """Decides which brokers and links are degraded, from the measurements in heartbeats. Pure.
 
-A broker or link is slow if it exceeds an absolute limit, takes several times as long as its peers, and has done so for
-some seconds. So nothing is slow when all are, after a pause of the host, or because it has more to write than the
-peers. A degradation ends when the fault has been absent for a waiting time, which doubles with each relapse.
+A broker is slow if it exceeds an absolute limit, takes several times as long as its peers, and has done so for some
+seconds. So nothing is slow when all are, after a pause of the host, or because it has more to write than the peers.
+
+Probes miss faults that depend on the work, such as a link that drops only large messages. So the outcome counts, too:
+if commits wait for seconds, the fault is in the links to the late followers, or in the disk of a leader that alone is
+late.
+
+A degradation ends when the fault has been absent for a waiting time, which doubles with each relapse.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -10,7 +15,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from ottla.kraft.metadata.degradation import Degradation, Health, Measurements, Reason
+from ottla.kraft.metadata.degradation import DELAYS_COMMITS, Degradation, Health, Measurements, Reason
 from ottla.kraft.metadata.requests import BrokerHeartbeat
 
 SLOW_SYNC_MS = 200
@@ -23,9 +28,10 @@ LASTING_MS = {
     Reason.BROKEN_LINK: 1500,
     Reason.SLOW_DISK: 3000,
     Reason.SLOW_RESPONSES: 3000,
-    Reason.SLOW_LINK: 3000,
 }
-"""How long a fault must last without interruption."""
+"""How long a probe must find a fault without interruption."""
+LATE_MS = 3000
+"""For how much of the last seconds a broker that holds up commits must have been late."""
 SLOWNESS = frozenset([Reason.SLOW_DISK, Reason.SLOW_RESPONSES, Reason.SLOW_LINK])
 STEP_MAX_MS = 600
 """The time between two judgements counts at most this much, because the whole host may have been paused."""
@@ -34,6 +40,10 @@ ABSENT_MS = 2000
 FIRST_WAIT_MS, MAX_WAIT_MS = 10_000, 320_000
 RELAPSE_MS = 600_000
 """A fault that returns within this time after the end of its degradation is a relapse."""
+SUSPECT_WAITS = 6
+"""A slow link carries no records after its leader was replaced. It stays slow for up to so many waiting times while one
+of its ends is late for another leader. Otherwise, an overload of all brokers would rotate the leaders.
+"""
 
 Brokers = Mapping[int, Measurements]
 
@@ -48,6 +58,8 @@ class _Verdict(Struct):
 
     seen_ms: int
     wait_ms: int
+    measured_ms: int
+    """When the fault itself was last confirmed, and not only suspected."""
     has_ended: bool = False
 
 
@@ -81,7 +93,7 @@ class HealthJudge:
             else:
                 seen_ms = now_ms - ABSENT_MS if fault in health.waiting else now_ms
                 wait_ms = self._verdicts[fault].wait_ms if fault in self._verdicts else FIRST_WAIT_MS
-                self._verdicts[fault] = _Verdict(seen_ms, wait_ms)
+                self._verdicts[fault] = _Verdict(seen_ms, wait_ms, seen_ms)
 
     def record(self, heartbeat: BrokerHeartbeat, now_ms: int) -> None:
         """Note a broker's measurements. A restart ends its degradations, because it may have been repaired."""
@@ -132,16 +144,41 @@ class HealthJudge:
         for fault in faults:
             if lasted_ms[fault] >= LASTING_MS[fault.reason]:
                 self._confirm(fault, now_ms)
+        if detects_slowness:
+            self._judge_outcomes(brokers, live, now_ms)
         self._end_verdicts(brokers, faults, now_ms, detects_slowness=detects_slowness)
         self.compares_syncs = bool(slow_syncs) or any(
             fault.reason is Reason.SLOW_DISK for fault in self.degradations(live)
         )
 
     def _confirm(self, fault: Degradation, now_ms: int) -> None:
-        verdict = self._verdicts.setdefault(fault, _Verdict(now_ms, FIRST_WAIT_MS))
-        if verdict.has_ended:
+        verdict = self._verdicts.setdefault(fault, _Verdict(now_ms, FIRST_WAIT_MS, now_ms))
+        was_only_suspected = fault.reason is Reason.SLOW_LINK and now_ms - verdict.measured_ms > verdict.wait_ms
+        if verdict.has_ended or was_only_suspected:
             verdict.wait_ms = min(2 * verdict.wait_ms, MAX_WAIT_MS)
-        verdict.seen_ms, verdict.has_ended = now_ms, False
+        verdict.seen_ms, verdict.measured_ms, verdict.has_ended = now_ms, now_ms, False
+
+    def _judge_outcomes(self, brokers: Brokers, live: Collection[int], now_ms: int) -> None:
+        """Begin the degradations that hold up commits, and prolong those whose brokers are still late."""
+        known = Health(degradations=self.degradations(live))
+        for leader_id in brokers:
+            for fault in _held_up_commits(leader_id, brokers, known):
+                self._confirm(fault, now_ms)
+        late = {
+            (leader_id, node_id)
+            for leader_id, measured in brokers.items()
+            for node_id, lateness in measured.lateness.items()
+            if lateness.is_late
+        }
+        late_brokers = {node_id for _, node_id in late}
+        for fault in known.degradations:
+            if fault.reason not in (Reason.SLOW_DISK, Reason.SLOW_LINK) or late_brokers.isdisjoint(fault.nodes):
+                continue
+            verdict = self._verdicts[fault]
+            if fault.reason is Reason.SLOW_DISK or fault.nodes in late or fault.nodes[::-1] in late:
+                self._confirm(fault, now_ms)
+            elif now_ms - verdict.measured_ms < min(SUSPECT_WAITS * verdict.wait_ms, MAX_WAIT_MS):
+                verdict.seen_ms = now_ms
 
     def _end_verdicts(
         self, brokers: Brokers, faults: Collection[Degradation], now_ms: int, *, detects_slowness: bool
@@ -171,6 +208,22 @@ def _failures(brokers: Brokers) -> Iterator[Degradation]:
             yield Degradation(node_id, Reason.BROKEN_LINK, peer_id)
 
 
+def _held_up_commits(leader_id: int, brokers: Brokers, known: Health) -> list[Degradation]:
+    """Return what holds up the commits of a leader, unless `known` explains it or all replicas are about as late."""
+    lateness = {node_id: late for node_id, late in brokers[leader_id].lateness.items() if node_id in brokers}
+    explained = known.brokers(DELAYS_COMMITS) | known.unreachable_from(leader_id, [Reason.BROKEN_LINK])
+    longest_ms = max(
+        (late.recent_ms for node_id, late in lateness.items() if late.holds_up_commits and node_id not in explained),
+        default=0,
+    )
+    if longest_ms < LATE_MS:
+        return []
+    slow = [node_id for node_id, late in lateness.items() if SLOW_RATIO * late.recent_ms > longest_ms]
+    if leader_id in slow:
+        return [Degradation(leader_id, Reason.SLOW_DISK)] if set(slow) - explained == {leader_id} else []
+    return [Degradation(min(leader_id, node_id), Reason.SLOW_LINK, max(leader_id, node_id)) for node_id in slow]
+
+
 def _slow_syncs(brokers: Brokers) -> dict[Degradation, int]:
     """Return the durations of the syncs that exceed the absolute limit."""
     return {
@@ -181,7 +234,7 @@ def _slow_syncs(brokers: Brokers) -> dict[Degradation, int]:
 
 
 def _slowness(brokers: Brokers) -> Iterator[Degradation]:
-    """Yield what is slow at this moment. A broker responds slowly if most of its links are slow, and at least two."""
+    """Yield what the probes find slow. A broker responds slowly if most of its links are slow, and at least two."""
     for fault in _slow_syncs(brokers):
         if _has_slow_disk(fault.node_id, brokers, counts_load=True):
             yield fault
@@ -189,14 +242,9 @@ def _slowness(brokers: Brokers) -> Iterator[Degradation]:
     slow_links = [
         ends for ends, ms in links.items() if ms >= SLOW_ROUND_TRIP_MS and _is_slow_link(ends, links, brokers)
     ]
-    slow_brokers = [
-        node_id for node_id in brokers if sum(node_id in ends for ends in slow_links) > max(1, (len(brokers) - 1) / 2)
-    ]
-    for node_id in slow_brokers:
-        yield Degradation(node_id, Reason.SLOW_RESPONSES)
-    for node_id, peer_id in slow_links:
-        if node_id not in slow_brokers and peer_id not in slow_brokers:
-            yield Degradation(node_id, Reason.SLOW_LINK, peer_id)
+    for node_id in brokers:
+        if sum(node_id in ends for ends in slow_links) > max(1, (len(brokers) - 1) / 2):
+            yield Degradation(node_id, Reason.SLOW_RESPONSES)
 
 
 def _has_slow_disk(node_id: int, brokers: Brokers, *, counts_load: bool) -> bool:

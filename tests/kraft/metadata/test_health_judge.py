@@ -2,11 +2,12 @@
 
 from collections.abc import Mapping
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ottla.kraft.metadata.degradation import Degradation, Health, Measurements, Reason
+from ottla.kraft.metadata.degradation import Degradation, Health, Lateness, Measurements, Reason
 from ottla.kraft.metadata.requests import BrokerHeartbeat
 from ottla.kraft.metadata.soft_state.health_judge import HealthJudge
 
@@ -130,8 +131,8 @@ def test_a_new_controller_keeps_a_degradation_and_a_restart_ends_it() -> None:
     assert brokers.report(0.5, FAST, FAST, FAST) == set()
 
 
-def test_slow_links_are_blamed_on_their_common_end() -> None:
-    assert Brokers().report(4, *linked({(1, 2): 500})) == {Degradation(1, Reason.SLOW_LINK, 2)}
+def test_slow_pings_count_only_against_their_common_end() -> None:
+    assert Brokers().report(4, *linked({(1, 2): 500})) == set()
     assert Brokers().report(4, *linked({(1, 2): 500, (2, 3): 500})) == {Degradation(2, Reason.SLOW_RESPONSES)}
 
 
@@ -146,3 +147,52 @@ def test_without_the_detection_of_slowness_only_failures_count() -> None:
 
 def test_a_broker_of_an_older_release_is_never_slow_and_no_reference() -> None:
     assert Brokers().report(10, Measurements(sync_ms=300), Measurements(), Measurements()) == set()
+
+
+def leading(recent_ms: Mapping[int, int], *, holds_up_commits: bool = True) -> Measurements:
+    """Return the measurements of a leader for which these brokers are late."""
+    return Measurements(lateness={node_id: Lateness(ms, True, holds_up_commits) for node_id, ms in recent_ms.items()})
+
+
+def slow_link(node_id: int, peer_id: int) -> Degradation:
+    return Degradation(node_id, Reason.SLOW_LINK, peer_id)
+
+
+@pytest.mark.parametrize(
+    ("recent_ms", "expected"),
+    [
+        ({2: 2500}, set()),
+        ({2: 3000}, {slow_link(1, 2)}),
+        ({1: 500, 2: 3000, 3: 500}, {slow_link(1, 2)}),
+        ({2: 3000, 3: 2500}, {slow_link(1, 2), slow_link(1, 3)}),
+        ({1: 3000, 2: 500}, {SLOW_DISK}),
+        ({1: 1000, 2: 3000}, set()),
+        ({1: 9000, 2: 9000, 3: 9000}, set()),
+        ({4: 9000}, set()),
+    ],
+)
+def test_commits_that_wait_are_blamed_on_the_late_brokers(
+    recent_ms: Mapping[int, int], expected: set[Degradation]
+) -> None:
+    assert Brokers().report(0.5, leading(recent_ms), FAST, FAST) == expected
+
+
+def test_a_late_follower_outside_the_isr_begins_no_degradation_but_prolongs_one() -> None:
+    brokers, behind = Brokers(), leading({2: 9000}, holds_up_commits=False)
+    assert brokers.report(20, behind, FAST, FAST) == set()
+    brokers.report(0.5, leading({2: 3000}), FAST, FAST)
+    assert brokers.report(400, behind, FAST, FAST) == {slow_link(1, 2)}
+    assert brokers.report(10, FAST, FAST, FAST) == set()
+
+
+def test_a_slow_disk_explains_why_a_follower_is_late() -> None:
+    brokers, slow = Brokers(), Measurements(sync_ms=3000)
+    brokers.report(4, slow, FAST, FAST)
+    assert brokers.report(4, slow, leading({1: 9000}), FAST) == {SLOW_DISK}
+
+
+def test_the_links_of_a_replaced_leader_stay_slow_for_a_while_if_its_successor_does_no_better() -> None:
+    brokers, successor = Brokers(), leading({1: 9000, 3: 9000})
+    brokers.report(0.5, leading({2: 3000, 3: 3000}), FAST, FAST)
+    assert brokers.report(60, FAST, successor, FAST) == {slow_link(1, 2), slow_link(1, 3), slow_link(2, 3)}
+    assert brokers.report(10, FAST, successor, FAST) == {slow_link(1, 2), slow_link(2, 3)}

@@ -1,0 +1,86 @@
+"""Finds the brokers for which the records of this leader wait, whatever the cause. Pure.
+
+The leader samples its partitions at a fixed interval, so appends and acknowledgements cost nothing. It counts samples
+instead of time, so a pause of its own process or host makes nobody late. Heartbeats carry the result to the controller.
+"""
+
+from collections import deque
+from collections.abc import Container, Hashable, Mapping
+from typing import NamedTuple
+
+from ottla.cluster.replication.partition_state import LeaderState
+from ottla.kraft.metadata.degradation import Lateness
+
+SAMPLE_MS = 500
+LATE_SAMPLES = 2
+"""A replica is late if it still lacks a record so many samples later."""
+RECENT_SAMPLES = 20
+"""`Lateness.recent_ms` covers so many samples."""
+
+
+class _Wait(NamedTuple):
+    """A replica's durable end has been below an offset for some samples."""
+
+    offset: int
+    samples: int
+
+
+class LateReplicas:
+    """Takes samples: `note_partition` for each partition that a replica may lack records of, then `end_sample`."""
+
+    def __init__(self) -> None:
+        self.lateness: Mapping[int, Lateness] = {}
+        """The brokers that were late recently, by node id."""
+        self._waits: dict[tuple[Hashable, int, int], _Wait] = {}
+        """By partition, leader epoch and replica, as of the last complete sample."""
+        self._next_waits: dict[tuple[Hashable, int, int], _Wait] = {}
+        self._late: set[int] = set()
+        self._holding_up: set[int] = set()
+        self._recent: deque[set[int]] = deque(maxlen=RECENT_SAMPLES)
+
+    def note_partition(self, identity: Hashable, state: LeaderState, log_end_offset: int, *, has_waiters: bool) -> None:
+        """Add a partition to the sample. `has_waiters` says whether a request waits for its high watermark."""
+        for replica in state.replicas:
+            if replica == state.node_id:
+                end_offset, due_offset = state.own_end_offset, log_end_offset
+                others = [state.followers[member].end_offset for member in state.isr if member != replica]
+                holds_up = end_offset < min(others, default=0)
+            else:
+                progress = state.followers[replica]
+                if progress.no_room:
+                    continue
+                # A follower that catches up, or is throttled, only has to store what it was sent.
+                end_offset, due_offset = max(progress.end_offset, 0), progress.sent_offset
+                holds_up = replica in state.isr_state.maximal or not state.has_enough_replicas
+                if holds_up and (has_waiters or not state.has_enough_replicas):
+                    # Without a connection, it was sent nothing.
+                    due_offset = max(due_offset, min(end_offset + 1, log_end_offset))
+            if end_offset < due_offset and self._is_late(
+                (identity, state.leader_epoch, replica), end_offset, due_offset
+            ):
+                self._late.add(replica)
+                if holds_up:
+                    self._holding_up.add(replica)
+
+    def _is_late(self, key: tuple[Hashable, int, int], end_offset: int, due_offset: int) -> bool:
+        old = self._waits.get(key)
+        wait = _Wait(due_offset, 0) if old is None or end_offset >= old.offset else _Wait(old.offset, old.samples + 1)
+        self._next_waits[key] = wait
+        return wait.samples >= LATE_SAMPLES
+
+    def end_sample(self, running: Container[int]) -> None:
+        """Update `lateness`. A broker that is not `running` is left to its lease, and returns without a history."""
+        self._recent.append(self._late)
+        stopped = {node_id for late in self._recent for node_id in late if node_id not in running}
+        for late in self._recent:
+            late.difference_update(stopped)
+        self.lateness = {
+            node_id: Lateness(
+                recent_ms=SAMPLE_MS * sum(node_id in late for late in self._recent),
+                is_late=node_id in self._late,
+                holds_up_commits=node_id in self._holding_up,
+            )
+            for node_id in sorted(set[int]().union(*self._recent))
+        }
+        self._waits = {key: wait for key, wait in self._next_waits.items() if key[-1] in running}
+        self._next_waits, self._late, self._holding_up = {}, set(), set()
