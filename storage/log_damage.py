@@ -70,7 +70,7 @@ class LogDamage:
             if segment in self._suspects:
                 ranges.append(range(segment.base_offset, segment.end_offset))
             else:
-                ranges += (damaged.offsets for damaged in segment.damage)
+                ranges += (damaged.offsets for damaged in segment.unusable)
         return [
             range(max(offsets.start, start_offset), offsets.stop) for offsets in ranges if offsets.stop > start_offset
         ]

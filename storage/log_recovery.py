@@ -309,6 +309,8 @@ def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> 
         return
     else:
         run.report(f"{where}; a valid batch follows, so it is not a torn tail")
+    if tail is not None:
+        segment.distrust_end()
     run.sequence = max(run.sequence, 0 if saved is None else saved.sequence)
     run.files.lost_end.record(max(run.recovery_point, end + 1), run.sequence, segment.file, segment.size)
     run.recovery_point, run.dropped = min(run.recovery_point, end), True

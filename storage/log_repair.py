@@ -7,7 +7,7 @@ as compaction does. So a crash leaves either of them. Damaged bytes for which th
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from ottla.records.buffer import Buffer
 from ottla.storage.compaction.compactor import Compactor
@@ -18,13 +18,32 @@ from ottla.storage.log_replay import producers_at, replay
 from ottla.storage.log_state import LogState
 from ottla.storage.lost_end import DAMAGED_SUFFIX, copy_pages
 from ottla.storage.segment import Segment
-from ottla.storage.segment_check import UNREADABLE, CheckResults, DamagedRange
+from ottla.storage.segment_check import UNREADABLE, CheckResults, DamagedRange, IntactBatch, SegmentCheck
 from ottla.storage.segment_repair import PART_BYTES, RepairedFile
 from ottla.storage.work_steps import Steps, run_steps_in_turn
 
 T = TypeVar("T")
 
-Copies = Callable[[range], AsyncIterator[Buffer | range]]
+
+class CopiedBatches(NamedTuple):
+    """Another log's batches for some offsets; none if compaction has removed them."""
+
+    batches: Buffer
+    purged_offset: int = 0
+    """The purged offset of that log, if tombstones or markers may be missing at these offsets."""
+    compacted_offset: int = 0
+
+
+class DamagedPart(NamedTuple):
+    """What a log has in a damaged range, from a given offset up to `next_offset`."""
+
+    next_offset: int
+    distrusted_batches: bytes = b""
+    distrusted_offsets: range = range(0)
+    """The offsets from the damage before these batches to the damage after them."""
+
+
+Copies = Callable[[range], AsyncIterator[CopiedBatches | range]]
 """Yields in order the batches that other replicas have for some offsets, and the offsets for which there are none."""
 Pace = Callable[[int], Awaitable[None]]
 """Waits after a scrub has read this many bytes."""
@@ -71,6 +90,17 @@ class LogRepair:
     def set_repairable(self, is_repairable: bool) -> None:
         """Note whether clients should wait for a repair."""
         self._log.damage.is_repairable = is_repairable
+
+    async def read_damaged(self, offset: int) -> DamagedPart:
+        """Return the first part of a checked, damaged range from `offset` on."""
+        segment = self._log.segments[self._log.segment_index(offset)]
+        if (distrusted := segment.distrusted_span(offset)) is None:
+            return DamagedPart(next(damaged.end_offset for damaged in segment.damage if offset in damaged.offsets))
+        job, (offsets, span) = _Job(self._log, self._compactor, segment), distrusted
+        with job.reading() as read:
+            part = await job.in_background(_read_part(segment.only_intact(SegmentCheck(read, span).results()), offset))
+        assert part is not None, "a valid job has a result"
+        return part._replace(distrusted_offsets=offsets)
 
     async def scrub_segment(self, offset: int, pace: Pace) -> int:
         """Read the segment that contains `offset` from the device, and return its end. Damage makes it suspect."""
@@ -199,6 +229,11 @@ class _Rewrite:
         self._copies = copies
         self._accepted = accepted
         self._reserve_bytes = reserve
+        # Lost records may be tombstones, which other replicas have applied already.
+        self._purged_offset = accepted.stop if job.log.config.compacts else 0
+        """Tombstones and markers before it may be missing in what replaces the damage."""
+        self._compacted_offset = job.log.first_dirty_offset
+        """Compaction has processed both the log and the copies up to here."""
 
     async def replace_segment(self) -> None:
         """Write the new segment, check it, and replace the old one."""
@@ -211,7 +246,9 @@ class _Rewrite:
             rewritten = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
             try:
                 repaired = await self._write(rewritten.file, read)
-                rewritten.name = name._replace(gaps=repaired.has_gaps)
+                # If the checkpoint is lost, the segments with gaps give the purged offset.
+                is_compacted = old.name.gaps or self._purged_offset > self._accepted.stop
+                rewritten.name = name._replace(gaps=repaired.has_gaps or is_compacted)
                 # A crash may have left side files of this name.
                 await log.files.remove(rewritten.name)
                 await self._read_back(rewritten, repaired)
@@ -248,8 +285,10 @@ class _Rewrite:
                 else:
                     repaired.keep_damaged(copy.stop)
             else:
-                self._require_room(len(copy))
-                repaired.add_copies(copy, offsets)
+                self._require_room(len(copy.batches))
+                repaired.add_copies(copy.batches, offsets)
+                self._purged_offset = max(self._purged_offset, copy.purged_offset)
+                self._compacted_offset = min(self._compacted_offset, max(offsets.start, copy.compacted_offset))
                 await log.disk.write_out(file)
         repaired.skip_deleted(offsets.start)
         if not is_complete:
@@ -273,11 +312,9 @@ class _Rewrite:
     async def _swap(self, rewritten: Segment, repaired: RepairedFile) -> None:
         log, old = self._log, self._old
         if old.damage:
-            log.prepare_for_copies(old.damage[0].start_offset, repaired.corrected(log.epochs))
-        # Lost records may be tombstones, which other replicas have applied already.
-        is_purge = bool(self._accepted) and log.config.compacts
-        if is_purge:
-            await self._maintenance.raise_purged_offset(self._accepted.stop)
+            log.prepare_for_copies(self._compacted_offset, repaired.corrected(log.epochs))
+        if is_purge := self._purged_offset > 0:
+            await self._maintenance.raise_purged_offset(self._purged_offset)
         await self._maintenance.checkpoint()
         if not await self._maintenance.replace([old], rewritten, self._job.is_valid, is_purge=is_purge):
             self._job.require_valid()
@@ -291,7 +328,7 @@ def _closing(file: DiskFile) -> Iterator[DiskFile]:
         file.close()
 
 
-async def _no_copies(offsets: range) -> AsyncIterator[Buffer | range]:
+async def _no_copies(offsets: range) -> AsyncIterator[range]:
     if offsets:
         yield offsets
 
@@ -305,6 +342,19 @@ def _check_part(results: CheckResults, part_end: int, size: int) -> Steps[int | 
             return result.position
         yield
     return size
+
+
+def _read_part(batches: Iterator[IntactBatch], offset: int) -> Steps[DamagedPart]:
+    """Join about PART_BYTES of the batches that end after `offset`."""
+    data, next_offset = bytearray(), offset
+    for batch in batches:
+        if batch.header.next_offset > offset:
+            data += batch.data
+            next_offset = batch.header.next_offset
+        if len(data) >= PART_BYTES:
+            break
+        yield
+    return DamagedPart(next_offset, bytes(data))
 
 
 def _replay_from(log: LogState, offset: int) -> Steps[None]:

@@ -375,7 +375,7 @@ class LogState:
                 self.damage.note_skipped([range(offset, self.log_end_offset)], self.local_start_offset)
 
     def prepare_for_copies(self, offset: int, epochs: LeaderEpochs) -> None:
-        """Prepare for another replica's batches from `offset` on, which may not be compacted. `epochs` has theirs."""
+        """Prepare for another replica's batches, which are compacted only up to `offset`. `epochs` has theirs."""
         self.first_dirty_offset = max(self.local_start_offset, min(self.first_dirty_offset, offset))
         self.epochs = epochs
         epochs.truncate_from_start(self.local_start_offset)

@@ -1,10 +1,21 @@
-"""The old logs of replicas that are being copied again. They are closed, and stay until the new copy is complete."""
+"""The old logs of replicas that are being copied again. They stay until the new copy is complete and verified.
 
+Until then they may have the last intact copy of a record, so repairs read them.
+"""
+
+import asyncio
 import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
 from typing import NamedTuple
 from uuid import UUID
 
+from ottla.common.concurrency import run_uncancelled
+from ottla.storage.errors import LogChangedError, UnreadableFileError
+from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import TRUNCATED_SUFFIX, LogDirectory, LogIdentity, LogKey
+from ottla.storage.partition_log import PartitionLog
 from ottla.storage.stray_logs import StrayLogs
 
 # The name says everything, because the files of a log may be unreadable.
@@ -33,6 +44,8 @@ class ReplacedLogs:
         self._directory = directory
         self._stray_logs = stray_logs
         self.logs: dict[LogKey, ReplacedLog] = {}
+        self._opened: dict[ReplacedLog, PartitionLog] = {}
+        self._lock = asyncio.Lock()
         for folder in directory.disk.list(""):
             self._add_folder(folder)
 
@@ -60,14 +73,58 @@ class ReplacedLogs:
         else:
             self._add_folder(folder)
 
+    def has_identity(self, old: ReplacedLog) -> bool:
+        """Return whether an old log says that it is of its partition. Otherwise it may be of a deleted topic."""
+        try:
+            identity = self._directory.identity_of(old.folder)
+        except UnreadableFileError:
+            return False
+        return identity is not None and (identity.topic_id, identity.partition) == old.key
+
+    @asynccontextmanager
+    async def reading(self, old: ReplacedLog, reserve_bytes: int) -> AsyncIterator[PartitionLog]:
+        """Open an old log for a repair, and check its suspect segments. Raises the errors of both, LogChangedError."""
+        async with self._lock:
+            if self.logs.get(old.key) != old:
+                raise LogChangedError(f"{old.folder} was removed")
+            # This may take longer than a request, and the next request needs the result.
+            await run_uncancelled(self._open(old, reserve_bytes))
+            yield self._opened[old]
+
+    async def _open(self, old: ReplacedLog, reserve_bytes: int) -> None:
+        disk = self._directory.disk
+        if old not in self._opened:
+            self._opened[old] = await disk.work(
+                partial(PartitionLog.open, disk, old.folder, LogConfig(), clean=False, now_ms=0, repairable=True)
+            )
+        if not self._opened[old].repair.is_checked:
+            await self._opened[old].repair.check_segments(reserve_bytes)
+
+    async def close_logs(self) -> None:
+        """Close the old logs that repairs have read."""
+        async with self._lock:
+            for old in list(self._opened):
+                await self._close(old)
+
+    async def _close(self, old: ReplacedLog) -> None:
+        if (opened := self._opened.pop(old, None)) is not None:
+            await opened.close(clean=False)
+
     async def delete_old(self, old: ReplacedLog) -> None:
-        """Delete an old log permanently."""
-        await self._directory.delete_folder(old.folder, old.key)
-        del self.logs[old.key]
+        """Delete an old log permanently, unless it has become a stray log."""
+        async with self._lock:
+            if self.logs.get(old.key) == old:
+                await self._close(old)
+                await self._directory.delete_folder(old.folder, old.key)
+                del self.logs[old.key]
 
     async def keep_as_stray(self, old: ReplacedLog) -> str:
-        """Turn an old log into a stray log, and return its folder."""
-        folder = await self._directory.rename_folder(old.folder, old.key, TRUNCATED_SUFFIX)
-        del self.logs[old.key]
+        """Turn an old log into a stray log, and return its folder. Also raises LogChangedError."""
+        async with self._lock:
+            if self.logs.get(old.key) != old:
+                raise LogChangedError(f"{old.folder} was removed")
+            await self._close(old)
+            folder = await self._directory.rename_folder(old.folder, old.key, TRUNCATED_SUFFIX)
+            del self.logs[old.key]
         await self._stray_logs.add_folder(folder)
         return folder

@@ -3,6 +3,7 @@
 import errno
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from functools import partial
+from itertools import pairwise
 from typing import TypeVar
 
 from ottla.records.batch import (
@@ -29,6 +30,7 @@ from ottla.storage.indexes.time_index import TimeIndex
 from ottla.storage.indexes.transaction_index import TransactionIndex
 from ottla.storage.leader_epochs import LeaderEpochs
 from ottla.storage.segment_check import (
+    NO_COPY,
     CheckResults,
     DamagedRange,
     EpochAt,
@@ -37,6 +39,7 @@ from ottla.storage.segment_check import (
     SegmentCheck,
     Span,
     unknown_epoch,
+    with_distrusted,
 )
 from ottla.storage.segment_name import SegmentName
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps, run_steps
@@ -126,6 +129,27 @@ class Segment:
     def stem(self) -> str:
         """The path of the side files without their suffix."""
         return f"{self._folder}/{self.name.stem}"
+
+    @property
+    def unusable(self) -> list[DamagedRange]:
+        """The ranges that no reader gets: `damage`, and the distrusted batches in between."""
+        return with_distrusted(self.damage)
+
+    def distrust_end(self) -> None:
+        """Distrust the batches after the damage, if there is any, because the file has more damage after them."""
+        if self.damage and self.damage[-1].reason != NO_COPY:
+            self.damage[-1] = self.damage[-1]._replace(end_offset=self.end_offset, stop=self.size)
+
+    def distrusted_span(self, offset: int) -> tuple[range, Span] | None:
+        """Return the offsets between the damage before and after `offset`, and a span from which `offset` can be read.
+
+        Returns None if `offset` is not between two damaged ranges.
+        """
+        for before, after in pairwise(self.damage):
+            if offset in (offsets := range(before.end_offset, after.start_offset)):
+                start, position = max(self.index.floor(offset), (offsets.start, before.stop))
+                return offsets, Span(start, offsets.stop, position, after.position, self.name.gaps, self.index)
+        return None
 
     def append(self, data: Buffer, batches: list[Placed]) -> None:
         """Append whole batches. Raises OSError, and nothing is appended then."""
@@ -256,7 +280,7 @@ class Segment:
 
     def _intact_until(self, offset: int) -> int:
         """Return the position of the next damage. Raises LogDamagedError if `offset` is in a damaged range."""
-        for damaged in self.damage:
+        for damaged in self.unusable:
             if offset in damaged.offsets:
                 self.require_intact(offset)
             if offset < damaged.start_offset:
@@ -265,7 +289,7 @@ class Segment:
 
     def require_intact(self, offset: int) -> None:
         """Raise LogDamagedError if the segment is known to be damaged at or after `offset`."""
-        for first, end, _, _, reason in self.damage:
+        for first, end, _, _, reason in self.unusable:
             if offset < end:
                 raise SegmentDamagedError(f"{self.path} is damaged at the offsets {first} to {end - 1}: {reason}")
 
@@ -277,7 +301,7 @@ class Segment:
         """
         if offset >= self.end_offset:
             return self.end_offset, self.size
-        for damaged in self.damage:
+        for damaged in self.unusable:
             if offset in damaged.offsets:
                 return damaged.start_offset, damaged.position
         self.load_indexes(reads)
@@ -321,7 +345,7 @@ class Segment:
         """Yield the batches and the known damage from `offset` on. Raises LogDamagedError for other damage, OSError."""
         offset, position = self.locate(offset, reads=BLOCKING)
         end = DamagedRange(self.end_offset, self.end_offset, self.size, self.size, "")
-        for damaged in (*self.damage, end):
+        for damaged in (*self.unusable, end):
             if damaged.start_offset >= offset:
                 span = Span(offset, damaged.start_offset, position, damaged.position, self.name.gaps, self.index)
                 span = span._replace(fingerprint=self.fingerprint)
@@ -403,9 +427,11 @@ class Segment:
         if self.has_transactions:
             self.has_side_files = False
             self._transactions = transactions.truncated(self.end_offset, open_transactions)
+        # Batches stay distrusted although the damage after them is gone.
+        is_damage_cut = bool(self.damage) and self.damage[-1].start_offset >= self.end_offset
         self.damage = [
             damaged._replace(end_offset=min(damaged.end_offset, self.end_offset))
-            for damaged in self.damage
+            for damaged in (self.unusable if is_damage_cut else self.damage)
             if damaged.start_offset < self.end_offset
         ]
         self.index.truncate(self.end_offset)

@@ -4,15 +4,18 @@ The CRC of a batch covers neither its length, nor its base offset, nor its leade
 A base offset follows from the batch before it, or after a gap from the offset index. An epoch follows from the log's
 leader epochs. Where the index or the epochs are unknown, only the order can be checked. A `Fingerprint` shows whether a
 file of valid batches is the one that the log has written.
+
+A misdirected write puts valid batches of another log between two damaged ones. So the batches between the first and the
+last damage of a segment are *distrusted*: they count as damaged.
 """
 
 import errno
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import NamedTuple
 
 from crc32c import crc32c
 
-from ottla.records.batch import CRC_AT, CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, parse_header
+from ottla.records.batch import CRC_AT, CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, batch_without_records, parse_header
 from ottla.records.errors import CorruptBatchError
 from ottla.storage.batch_scan import MAGIC_AT, SCAN_BYTES
 from ottla.storage.disk import ReadAt
@@ -21,6 +24,7 @@ from ottla.storage.leader_epochs import UNDEFINED_EPOCH
 
 PAGE_BYTES = 4096
 UNREADABLE = "the disk cannot read it"
+NO_COPY = "a repair has found no copy"
 
 EpochAt = Callable[[int], int]
 """Returns the leader epoch of an offset, or -1 if it is unknown."""
@@ -91,6 +95,23 @@ class DamagedRange(NamedTuple):
     def offsets(self) -> range:
         """The offsets that are affected."""
         return range(self.start_offset, self.end_offset)
+
+
+def with_distrusted(damage: Sequence[DamagedRange]) -> list[DamagedRange]:
+    """Join the ranges from a segment's first damage to its last. A repair's placeholders cast no doubt on others."""
+    numbers = [number for number, damaged in enumerate(damage) if damaged.reason != NO_COPY]
+    if len(numbers) < 2:
+        return list(damage)
+    first, last = numbers[0], numbers[-1]
+    joined = damage[first]._replace(end_offset=damage[last].end_offset, stop=damage[last].stop)
+    return [*damage[:first], joined, *damage[last + 1 :]]
+
+
+def placeholder(offsets: range, epoch: int) -> bytes:
+    """Return an invalid batch that takes the offsets for which a repair has no copy, so that they are not a gap."""
+    data = bytearray(batch_without_records(offsets.start, epoch, len(offsets)))
+    data[-1] ^= 0xFF
+    return bytes(data)
 
 
 CheckResults = Iterator[IntactBatch | DamagedRange | None]
@@ -164,6 +185,8 @@ class SegmentCheck:
             previous = None
             reason = batch if isinstance(batch, str) else "a batch has a wrong offset or leader epoch"
             following = yield from self._search(place.position, first)
+            if self._has_only_placeholders(first.position, span.stop if following is None else following.position):
+                reason = NO_COPY
             if following is None:
                 end_offset = first.offset if span.end_offset is None else span.end_offset
                 yield DamagedRange(first.offset, end_offset, first.position, span.stop, reason)
@@ -172,6 +195,16 @@ class SegmentCheck:
             yield DamagedRange(first.offset, place.offset, first.position, place.position, reason)
         if previous is not None:
             yield previous
+
+    def _has_only_placeholders(self, start: int, stop: int) -> bool:
+        for position in range(start, stop, HEADER_BYTES):
+            header = self._header_at(position)
+            if isinstance(header, str) or not 0 <= header.last_offset_delta < RELATIVE_OFFSET_MAX:
+                return False
+            offsets = range(header.base_offset, header.next_offset)
+            if bytes(self._bytes(position, HEADER_BYTES) or b"") != placeholder(offsets, header.partition_leader_epoch):
+                return False
+        return start < stop
 
     def _bytes(self, position: int, length: int) -> memoryview | None:
         """Return the bytes, fewer at the end of the span; None if the disk cannot read them."""

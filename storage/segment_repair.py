@@ -7,7 +7,7 @@ from ottla.records.buffer import Buffer
 from ottla.storage.disk import DiskFile
 from ottla.storage.errors import UnusableCopyError
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
-from ottla.storage.segment_check import DamagedRange, IntactBatch
+from ottla.storage.segment_check import DamagedRange, IntactBatch, placeholder
 from ottla.storage.work_steps import Steps
 
 PART_BYTES = 1 << 20
@@ -76,10 +76,8 @@ class RepairedFile:
             self._append_empty(range(self._end_offset, end_offset), UNDEFINED_EPOCH)
 
     def keep_damaged(self, end_offset: int) -> None:
-        """Fill the offsets up to `end_offset` with an invalid batch, so that they never look like a gap."""
-        data = bytearray(batch_without_records(self._end_offset, self._epoch, end_offset - self._end_offset))
-        data[-1] ^= 0xFF
-        self._file.append(data)
+        """Fill the offsets up to `end_offset` with a placeholder."""
+        self._file.append(placeholder(range(self._end_offset, end_offset), self._epoch))
         self._end_offset = end_offset
         self.invalid_bytes += HEADER_BYTES
 

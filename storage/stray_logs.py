@@ -114,8 +114,10 @@ class StrayLogs:
             if stray := await self._describe_folder(folder):
                 known[folder] = stray
 
-    async def copy_tail(self, topic_id: str, partition: int, offset: int, reserve_bytes: int) -> StrayLog | None:
-        """Copy the batches that a truncation to `offset` would remove into a stray log, durably.
+    async def copy_tail(
+        self, topic_id: str, partition: int, offset: int, reserve_bytes: int, end_offset: int | None = None
+    ) -> StrayLog | None:
+        """Copy the batches from `offset` to `end_offset`, or to the log's end, into a stray log, durably.
 
         Returns None if there are none, or if an earlier call has copied them. Raises DiskFullError if less than
         `reserve_bytes` would stay free, and the errors of reading and writing a log.
@@ -126,34 +128,35 @@ class StrayLogs:
             if log is None or max(offset, log.local_start_offset) >= log.log_end_offset:
                 return None
             identity = self._directory.identities[LogKey(topic_id, partition)]
-            start, end = max(offset, log.local_start_offset), log.log_end_offset
+            start, end = max(offset, log.local_start_offset), min(end_offset or log.log_end_offset, log.log_end_offset)
             epoch = log.epoch_at(end - 1)
             for stray in known:
                 same_end = (stray.identity, stray.end_offset, stray.latest_epoch) == (identity, end, epoch)
                 if same_end and stray.start_offset <= start:
                     return None
-            size_bytes = self._require_room(log, start, reserve_bytes)
+            size_bytes = self._require_room(log, start, end, reserve_bytes)
             folder = await self._directory.create_stray(identity, start, _batches(log, start, end))
             stray = StrayLog(folder, identity, start, end, epoch, size_bytes)
             async with self._lock:
                 (await self._all_logs())[folder] = stray
             return stray
 
-    def _require_room(self, log: PartitionLog, offset: int, reserve_bytes: int) -> int:
-        """Return the size of the batches from `offset` on. Raises DiskFullError, LogDamagedError, LogOfflineError."""
+    def _require_room(self, log: PartitionLog, offset: int, end_offset: int, reserve_bytes: int) -> int:
+        """Return the size of the batches at these offsets. Raises DiskFullError, LogDamagedError, LogOfflineError."""
         try:
             size_bytes = sum(
-                segment.size - segment.locate(max(offset, segment.base_offset), reads=BLOCKING)[1]
+                segment.locate(end_offset, reads=BLOCKING)[1]
+                - segment.locate(max(offset, segment.base_offset), reads=BLOCKING)[1]
                 for segment in log.segments
-                if segment.end_offset > offset
+                if segment.end_offset > offset and segment.base_offset < end_offset
             )
             missing_bytes = size_bytes + reserve_bytes - self._disk.free_bytes()
         except OSError as error:
             raise shortage(f"read {log.folder}", error) or log.fence("read", error) from error
         if missing_bytes > 0:
             raise DiskFullError(
-                f"{log.folder} must copy {size_bytes} bytes of records that its leader lacks to a stray log before it "
-                f"can follow: free {missing_bytes} more bytes on this disk"
+                f"{log.folder} must copy {size_bytes} bytes of records to a stray log, because its leader lacks "
+                f"them: free {missing_bytes} more bytes on this disk"
             )
         return size_bytes
 

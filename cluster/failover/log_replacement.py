@@ -3,7 +3,8 @@
 1. The replica gives up its role, so that it acknowledges nothing more.
 2. The controller takes it out of the ISR and the ELR: a partial copy must not be elected.
 3. The log is renamed, and the replica follows with an empty one.
-4. The old log is deleted once the new one is in the ISR. After an unclean election it becomes a stray log instead.
+4. The old log is deleted once the new one is in the ISR, and was read back from the disk without damage. It becomes a
+   stray log instead after an unclean election, or if the replica is reassigned before that.
 """
 
 import asyncio
@@ -18,6 +19,7 @@ from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.concurrency import run_uncancelled
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
@@ -25,7 +27,8 @@ from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import LogsDiscarded
 from ottla.kraft.metadata.requests import DiscardLogs
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.storage.log_directory import LogIdentity
+from ottla.storage.log_directory import LogIdentity, LogKey
+from ottla.storage.partition_log import PartitionLog
 from ottla.storage.replaced_logs import ReplacedLog
 
 log = get_logger("replicas")
@@ -60,8 +63,11 @@ class LogReplacement:
         self._incarnation = incarnation
         self._requests: dict[TopicIdPartition, _Request] = {}
         self._seen_assigned: set[ReplacedLog] = set()
+        self._verified: dict[ReplacedLog, tuple[PartitionLog, int]] = {}
+        """For an old log: the new one, and the offset up to which it was read back."""
         self._lines = RateLimitedLogger(log)
         self._wake = asyncio.Event()
+        self._removal_due = asyncio.Event()
         replicas.on_copy_needed.add(self._add_request)
         follower.on_roles.add(self._roles_changed)
 
@@ -71,21 +77,43 @@ class LogReplacement:
 
     def _roles_changed(self, _image: MetadataImage) -> None:
         if self._old_logs.logs:
-            self._wake.set()
+            self._removal_due.set()
 
     async def run_replacements(self) -> None:
         """Replace the requested logs and remove obsolete ones, until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                # Reading a new log back may take minutes, in which other logs can be replaced.
+                tasks.create_task(self._run_removals())
+                await self._run_requests()
+        finally:
+            await run_uncancelled(self._old_logs.close_logs())
+
+    async def _run_requests(self) -> None:
         while await self._wake.wait():
             self._wake.clear()
             try:
                 while self._requests:
                     await self._replace(dict(islice(self._requests.items(), MAX_PARTITIONS_PER_STEP)))
-                for old in list(self._old_logs.logs.values()):
-                    await self._remove_if_obsolete(old)
             except OttlaError as error:
                 self._lines.write(logging.WARNING, "a log cannot be replaced yet", error=str(error))
                 await asyncio.sleep(RETRY_S)
                 self._wake.set()
+
+    async def _run_removals(self) -> None:
+        while await self._removal_due.wait():
+            self._removal_due.clear()
+            for old in list(self._old_logs.logs.values()):
+                try:
+                    await self._remove_if_obsolete(old)
+                except OttlaError as error:
+                    self._lines.write(logging.WARNING, "an old log cannot be removed yet", error=str(error))
+            remaining = set(self._old_logs.logs.values())
+            self._seen_assigned &= remaining
+            self._verified = {old: progress for old, progress in self._verified.items() if old in remaining}
+            if remaining:
+                await asyncio.sleep(RETRY_S)
+                self._removal_due.set()
 
     async def _replace(self, requests: dict[TopicIdPartition, _Request]) -> None:
         """Replace logs with empty ones. After an OttlaError, the replicas continue with the logs that they have."""
@@ -106,7 +134,12 @@ class LogReplacement:
             for identity, topic in topics.items():
                 if identity not in refused:
                     log_identity = LogIdentity(topic, str(identity.topic_id), identity.partition)
+                    old = self._old_logs.logs.get(LogKey(log_identity.topic_id, identity.partition))
+                    if old is not None and identity in electable:
+                        # The present log may be a finished copy, so both may have records that no other log has.
+                        await self._keep(old)
                     await self._old_logs.replace_log(log_identity, epochs[identity])
+                    self._removal_due.set()
                     self._lines.write(
                         logging.WARNING,
                         "replica is copied again; its old log stays until the new one is in sync",
@@ -125,18 +158,36 @@ class LogReplacement:
         return {TopicIdPartition(*partition) for partition in reply.partitions}
 
     async def _remove_if_obsolete(self, old: ReplacedLog) -> None:
-        """Delete an old log, or keep it as a stray log if the leader may lack its records. Raises OttlaError."""
-        partition = self._metadata.image.partition(old.topic_id, old.partition)
-        if partition is None or self._incarnation.node_id not in partition.replicas:
+        """Delete an old log, or keep it as a stray log if the replicas may lack its records. Raises OttlaError."""
+        partition, node_id = self._metadata.image.partition(old.topic_id, old.partition), self._incarnation.node_id
+        if partition is None:
             is_needed = self._follower.is_metadata_lost or old not in self._seen_assigned
-        elif self._incarnation.node_id in partition.isr:
-            is_needed = partition.unclean_epoch > old.leader_epoch
+        elif node_id not in partition.replicas:
+            is_needed = True
         else:
             self._seen_assigned.add(old)
-            return
-        if is_needed:
-            folder = await self._old_logs.keep_as_stray(old)
-            log.warning("stray log kept: a new copy may lack records of the log that it has replaced", folder=folder)
-        else:
-            await self._old_logs.delete_old(old)
-        self._seen_assigned.discard(old)
+            is_needed = partition.unclean_epoch > old.leader_epoch
+            if node_id not in partition.isr or not (is_needed or await self._verify_new_log(old)):
+                return
+        await (self._keep(old) if is_needed else self._old_logs.delete_old(old))
+
+    async def _verify_new_log(self, old: ReplacedLog) -> bool:
+        """Read the new log back from the disk, and return whether it is intact. Raises OttlaError."""
+        identity = TopicIdPartition(old.topic_id, old.partition)
+        if (partition := self._replicas.get(identity)) is None or partition.log.is_damaged:
+            return False
+        new, end_offset = partition.log, partition.log.log_end_offset
+        verified, offset = self._verified.get(old, (new, 0))
+        offset = offset if verified is new else 0
+        while (offset := max(offset, new.local_start_offset)) < min(end_offset, new.log_end_offset):
+            offset = await new.repair.scrub_segment(offset, _unpaced)
+            self._verified[old] = new, offset
+        return self._replicas.get(identity) is partition and partition.offline is None and not new.is_damaged
+
+    async def _keep(self, old: ReplacedLog) -> None:
+        folder = await self._old_logs.keep_as_stray(old)
+        log.warning("stray log kept: a new copy may lack records of the log that it has replaced", folder=folder)
+
+
+async def _unpaced(_read_bytes: int) -> None:
+    """Do not wait: the old log takes disk space until the new one was read."""

@@ -9,6 +9,7 @@ from enum import Enum
 
 from msgspec import Struct
 
+from ottla.records.batch import iter_headers
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
 
 
@@ -21,15 +22,18 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
     epochs: Sequence[tuple[int, int]]
     """Each leader epoch with its first offset."""
     purged_offset: int = 0
-    """Tombstones and transaction markers before it may have been removed."""
+    """Tombstones and transaction markers before it may have been removed. A log that is compacted up to here has
+    applied them.
+    """
     compacted_offset: int = 0
     """The records before it have removed the older ones of their keys."""
-    has_transactions: bool = False
     is_damaged: bool = False
     may_lack_epochs: bool = False
     """`epochs` is from a start that has skipped damaged batches."""
     has_old_log: bool = False
     """It is being copied again, and its previous log is set aside."""
+    is_old_log: bool = False
+    """This is such a previous log."""
 
 
 class ReplicaCopy(Struct, frozen=True):
@@ -41,7 +45,9 @@ class ReplicaCopy(Struct, frozen=True):
     batches: bytes = b""
     """All that it has there; none if compaction has removed them."""
     is_damaged: bool = False
-    """It cannot read these offsets either."""
+    """These offsets are in one of its damaged ranges, so any batches are distrusted."""
+    unconfirmed: tuple[int, int] | None = None
+    """The batches may be another topic's, unless a second log has the same batches between these two offsets."""
 
 
 class Verdict(Enum):
@@ -53,6 +59,7 @@ class Verdict(Enum):
     SILENT = "does not answer"
     NOT_YET = "cannot send these records yet"
     INCOMPATIBLE = "has these records, but they cannot be mixed with the damaged log"
+    UNUSABLE = "has these records, but they cannot be mixed with the damaged log, and the rest of its log is incomplete"
 
     @property
     def rules_out_copy(self) -> bool:
@@ -61,39 +68,74 @@ class Verdict(Enum):
 
 
 def judge(own: ReplicaState, offsets: range, copy: ReplicaCopy | None) -> Verdict:
-    """Judge the answer to a request for `offsets`, which are the rest of a damaged range; None if there was none."""
+    """Judge the answer to a request for `offsets`, which are the rest of a damaged range; None if there was none.
+
+    A usable copy may still be `unconfirmed`.
+    """
     if copy is None:
         return Verdict.SILENT
     source = copy.state
+    if copy.is_damaged and not copy.batches:
+        return Verdict.DAMAGED
     if not source.start_offset <= offsets.start < source.end_offset:
-        return Verdict.INCOMPATIBLE if source.has_old_log else Verdict.ABSENT
+        return Verdict.ABSENT
+    if not offsets.start < copy.next_offset <= offsets.stop:
+        return Verdict.NOT_YET
+    verdict = _compare_histories(own, offsets.stop, copy)
+    if verdict is Verdict.USABLE and not _is_compacted_alike(own, source, offsets.start):
+        verdict = Verdict.INCOMPATIBLE
+    if verdict in (Verdict.USABLE, Verdict.ABSENT):
+        return verdict
     if copy.is_damaged:
         return Verdict.DAMAGED
-    if not offsets.start < copy.next_offset <= min(offsets.stop, source.high_watermark):
-        return Verdict.NOT_YET
-    is_same = _has_same_history(own, source, copy.next_offset - 1, offsets.stop)
-    if is_same is False:
-        return Verdict.ABSENT
-    return Verdict.USABLE if is_same and _is_compacted_alike(own, source, offsets.start) else Verdict.INCOMPATIBLE
+    # An intact replica can take over as the leader, and the damaged one then copies its whole log.
+    return Verdict.UNUSABLE if source.is_damaged or source.is_old_log else verdict
 
 
-def _has_same_history(own: ReplicaState, source: ReplicaState, last_offset: int, intact_offset: int) -> bool | None:
-    """Compare the leader epochs at the copy's last offset, or after the damage. Returns None if they are unknown."""
+def _compare_histories(own: ReplicaState, intact_offset: int, copy: ReplicaCopy) -> Verdict:
+    """Compare the leader epochs at the copy's last offset, or after the damage.
+
+    Equal epochs prove that the records are the same, committed or not. The high watermark of a follower could not be
+    awaited: it stands still while its leader is damaged.
+    """
+    source, last_offset = copy.state, copy.next_offset - 1
     own_epochs, source_epochs = LeaderEpochs(own.epochs), LeaderEpochs(source.epochs)
     lowest, highest = own_epochs.epoch_at(last_offset), own_epochs.epoch_at(intact_offset)
     if highest == UNDEFINED_EPOCH:
-        return None
-    if intact_offset < min(own.end_offset, source.end_offset) and highest == source_epochs.epoch_at(intact_offset):
-        return True
+        return Verdict.INCOMPATIBLE
+    # The source's epochs may lack those of its distrusted batches.
+    epochs = [header.partition_leader_epoch for _, header in iter_headers(copy.batches)]
+    epoch = max([source_epochs.epoch_at(last_offset), *epochs])
+    both_continue = intact_offset < min(own.end_offset, source.end_offset)
+    if both_continue and epoch <= highest == source_epochs.epoch_at(intact_offset):
+        return Verdict.USABLE
     # Any epoch between those of the intact batches may have begun within the damage.
-    return lowest <= source_epochs.epoch_at(last_offset) <= (highest if own.may_lack_epochs else lowest)
+    if not lowest <= epoch <= (highest if own.may_lack_epochs else lowest):
+        return Verdict.ABSENT
+    is_certain = not own.may_lack_epochs or (lowest == highest and intact_offset < own.end_offset)
+    return Verdict.USABLE if is_certain or last_offset < source.high_watermark else Verdict.NOT_YET
 
 
 def _is_compacted_alike(own: ReplicaState, source: ReplicaState, offset: int) -> bool:
-    """Return whether no record of either log can have lost its tombstone or its marker in the other."""
-    purged_offset = max(own.purged_offset, source.purged_offset)
-    if offset >= purged_offset:
-        return True
-    # A marker goes when later records have replaced those of its transaction. The other log may not have got that far.
-    has_transactions = own.has_transactions or source.has_transactions
-    return not has_transactions and min(own.compacted_offset, source.compacted_offset) >= purged_offset
+    """Return whether each log has applied the tombstones and markers that the other has removed from `offset` on."""
+    pairs = (own, source), (source, own)
+    return all(purging.purged_offset <= max(offset, other.compacted_offset) for purging, other in pairs)
+
+
+def have_same_batches(first: bytes, second: bytes) -> bool | None:
+    """Return whether two logs' batches are equal at their common offsets; None if there is nothing to compare."""
+    first_crcs, second_crcs = _comparable_crcs(first), _comparable_crcs(second)
+    common = first_crcs.keys() & second_crcs.keys()
+    return all(first_crcs[key] == second_crcs[key] for key in common) if common else None
+
+
+def _comparable_crcs(batches: bytes) -> dict[tuple[int, int], int]:
+    """Return the CRCs by base offset and number of records, which compaction may have lowered in either log.
+
+    Batches without data are alike in all topics, and each replica chooses its own delete horizons.
+    """
+    return {
+        (header.base_offset, header.records_count): header.crc
+        for _, header in iter_headers(batches)
+        if header.records_count and not header.is_control and not header.has_delete_horizon
+    }

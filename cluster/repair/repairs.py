@@ -16,7 +16,7 @@ from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.repair.copy_rules import Verdict
-from ottla.cluster.repair.replica_copies import CopySearch, ReplicaCopies
+from ottla.cluster.repair.replica_copies import CopySearch, ReplicaCopies, Source
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import FollowerState, LeaderState
@@ -38,6 +38,7 @@ HAND_OVER_AFTER_S = 1.0
 """A damaged leader hands over after this time. A small segment is repaired sooner."""
 HAND_OVER_RETRY_S = 10.0
 REPLACE_RETRY_S = 2.0
+_START_NODE = "Start the node. Only if it is lost for good, remove its replica with `ottla topics reassign`"
 
 
 class DamageReport(NamedTuple):
@@ -46,7 +47,7 @@ class DamageReport(NamedTuple):
     partition: Partition
     offsets: range
     is_lost: bool
-    """This node leads, and no replica has an intact copy."""
+    """This node leads, and no replica has a copy that can be used."""
     obstacle: str
     """Why they are not repaired yet; "" if no attempt has failed."""
 
@@ -59,7 +60,7 @@ class _Repair(Struct):
     pause_s: float = POLL_S
     error: str = ""
     """Why the last attempt failed; empty if it did not."""
-    obstacles: dict[range, dict[int, Verdict]] = field(default_factory=dict)
+    obstacles: dict[range, dict[Source, Verdict]] = field(default_factory=dict)
     """For each range that the last attempt left, the nodes that may have a copy."""
 
 
@@ -98,8 +99,9 @@ class Repairs:
             # Without a damaged range, only the producer states are still being rebuilt.
             for offsets in partition.log.repair.damaged_offsets() or [range(0)]:
                 obstacles = repair.obstacles.get(offsets)
-                is_lost = obstacles == {} and isinstance(partition.role, LeaderState)
-                obstacle = "no replica has an intact copy" if obstacles == {} else _describe(obstacles or {})
+                has_no_copy = obstacles is not None and _is_final(obstacles)
+                is_lost = has_no_copy and isinstance(partition.role, LeaderState)
+                obstacle = _describe_loss(obstacles or {}) if has_no_copy else _describe(obstacles or {})
                 yield DamageReport(partition, offsets, is_lost, obstacle or repair.error)
 
     def unreadable_logs(self) -> dict[TopicIdPartition, str]:
@@ -134,8 +136,8 @@ class Repairs:
     async def accept_loss(self, partition: Partition, offsets: range) -> None:
         """Replace exactly these damaged offsets with empty batches, as the leader. The followers then copy those.
 
-        Raises InvalidRequestError unless every replica confirms that it has no intact copy, NotLeaderOrFollowerError,
-        and the errors of a repair.
+        Copies that cannot be used become stray logs first. Raises InvalidRequestError unless every replica confirms
+        that it has no other copy, NotLeaderOrFollowerError, and the errors of a repair.
         """
         description = f"offsets {offsets.start} to {offsets.stop - 1} of {partition.name}"
         async with self._repair_lock:
@@ -147,11 +149,11 @@ class Repairs:
             search = CopySearch(self._copies, partition)
             if await search.can_repair(offsets):
                 raise InvalidRequestError(f"another replica has some of the {description}: wait for the repair")
-            if search.obstacles:
-                raise InvalidRequestError(
-                    f"{description} may not be lost: {_describe(search.obstacles)}. Start a node that is down. "
-                    f"To give up a node's copy, remove its replica with `ottla topics reassign`"
-                )
+            if not _is_final(search.obstacles):
+                advice = _START_NODE if Verdict.SILENT in search.obstacles.values() else "Wait for the repair"
+                raise InvalidRequestError(f"{description} may not be lost: {_describe(search.obstacles)}. {advice}")
+            for source in sorted({*search.obstacles, *search.old_logs}):
+                await self._copies.keep_copy(source, partition, offsets)
             partition.leader_in(epoch)
             await repair.repair_segment(offsets.start, search.copies, RESERVE_BYTES, accepted=offsets)
             log.warning("the loss of records was accepted", records=description)
@@ -193,7 +195,7 @@ class Repairs:
     async def _repair(self, partition: Partition, repair: _Repair) -> None:
         log_repair = partition.log.repair
         await log_repair.check_segments(RESERVE_BYTES)
-        obstacles: dict[range, dict[int, Verdict]] = {}
+        obstacles: dict[range, dict[Source, Verdict]] = {}
         needs_new_log = False
         for segment in log_repair.damaged_segments():
             ranges = [offsets for offsets in log_repair.damaged_offsets() if offsets.start in segment]
@@ -214,16 +216,17 @@ class Repairs:
                 self.repaired_segments += 1
                 repair.pause_s = POLL_S
         repair.obstacles = obstacles
-        log_repair.set_repairable(all(obstacles.values()))
+        log_repair.set_repairable(not any(map(_is_final, obstacles.values())))
         await log_repair.complete_producers()
-        if needs_new_log or any(Verdict.INCOMPATIBLE in nodes.values() for nodes in obstacles.values()):
+        verdicts = {verdict for sources in obstacles.values() for verdict in sources.values()}
+        if needs_new_log or verdicts & {Verdict.INCOMPATIBLE, Verdict.UNUSABLE}:
             await self._copy_again(partition)
 
     async def _copy_again(self, partition: Partition) -> None:
         """Replace a follower's whole log, if its leader can send all of it."""
         role = partition.role
         if isinstance(role, FollowerState):
-            leader = await self._copies.request_copy(role.leader_id, partition)
+            leader = await self._copies.request_copy(Source(role.leader_id), partition)
             if leader is not None and not leader.state.is_damaged and partition.role is role:
                 self._replicas.copy_again(partition.identity, "its damage cannot be repaired batch by batch")
 
@@ -247,7 +250,7 @@ class Repairs:
         )
         successors = []
         for node_id in sorted({*registration.isr, *(registration.elr if blocks_followers else ())} - {state.node_id}):
-            copy = await self._copies.request_copy(node_id, partition)
+            copy = await self._copies.request_copy(Source(node_id), partition)
             # Release 0.1.0 does not answer.
             can_lead = (node_id in registration.isr) if copy is None else not copy.state.is_damaged
             if can_lead:
@@ -265,5 +268,17 @@ class Repairs:
                     self._replicas.copy_again(identity, error)
 
 
-def _describe(obstacles: dict[int, Verdict]) -> str:
-    return ", ".join(f"node {node_id} {verdict.value}" for node_id, verdict in sorted(obstacles.items()))
+def _is_final(obstacles: dict[Source, Verdict]) -> bool:
+    """Return whether no later attempt can get a copy."""
+    return all(verdict is Verdict.UNUSABLE for verdict in obstacles.values())
+
+
+def _describe(obstacles: dict[Source, Verdict]) -> str:
+    return ", ".join(f"{source} {verdict.value}" for source, verdict in sorted(obstacles.items()))
+
+
+def _describe_loss(obstacles: dict[Source, Verdict]) -> str:
+    if not obstacles:
+        return "no replica has an intact copy"
+    sources = " and ".join(map(str, sorted(obstacles)))
+    return f"the copy of {sources} cannot be mixed with this log, and will be kept as a stray log"

@@ -31,7 +31,7 @@ class DamageSurvey(NamedTuple):
         lost = [damaged for _, damaged in self.ranges if damaged.lost]
         problems = [
             f"offsets {damaged.first_offset} to {damaged.last_offset} of {damaged.topic}-{damaged.partition} are "
-            f"damaged, and no replica has an intact copy: `ottla cluster accept-loss {damaged.topic} --partition "
+            f"damaged, and {damaged.obstacle}: `ottla cluster accept-loss {damaged.topic} --partition "
             f"{damaged.partition} --offsets {damaged.first_offset}-{damaged.last_offset}` gives them up"
             for damaged in lost
         ]

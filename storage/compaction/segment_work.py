@@ -92,7 +92,7 @@ class Copying:
         self._rules = rules
         self._target = target
         self.purged_offset = 0
-        """The end of the last batch that may have lost a tombstone or a marker so far."""
+        """A log that is compacted up to here has applied the tombstones and markers that were removed so far."""
 
     def part(self) -> Steps[bool]:
         """Copy until PART_BYTES more are written; returns whether everything was copied. Raises LogDamagedError,
@@ -105,7 +105,9 @@ class Copying:
             if batch.position >= self._unchanged:
                 retained = yield from _rewritten(batch, self._rules)
             if retained is not batch.data and self._rules.may_purge(batch.header):
-                self.purged_offset = batch.header.next_offset
+                # The records of a marker's transaction may have been replaced by any record that this run has noted.
+                applied_offset = self._rules.latest.end_offset if batch.header.is_marker else batch.header.next_offset
+                self.purged_offset = max(self.purged_offset, applied_offset)
             if retained is not None:
                 header = parse_header(retained)
                 target.append(retained, [(0, header.base_offset, header.last_offset, header.max_timestamp)])

@@ -22,6 +22,7 @@ from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.one_partition import start
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.simulation.transactions.clients import RawProducer
 from tests.storage.batches import batch, batches_of, values_of
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
@@ -30,6 +31,7 @@ pytestmark = pytest.mark.virtual_time
 
 NODES = (1, 2, 3)
 SMALL = {"segment.bytes": "400"}
+COMPACTED = SMALL | {"cleanup.policy": "compact", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
 RECORDS = {offset: str(offset) for offset in range(30)}
 
 
@@ -262,14 +264,11 @@ async def test_a_replica_that_was_down_has_the_only_intact_copy() -> None:
 
 
 async def test_a_repair_does_not_bring_back_a_key_whose_tombstone_is_gone() -> None:
-    configs = SMALL | {"cleanup.policy": "compact", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
-    async with replicated_topic(NODES, configs) as cluster:
+    async with replicated_topic(NODES, COMPACTED) as cluster:
         for node_id in (1, 2):
             # Only node 3 compacts.
             broker_of(cluster, node_id).housekeeping.compact = lambda: asyncio.sleep(0)  # type: ignore[method-assign]
-        for number in range(30):
-            await cluster.write(None if number == 7 else number, key="deleted" if number in (1, 7) else str(number))
-            await asyncio.sleep(0.1)
+        await write_keys_and_a_tombstone(cluster)
         assert cluster.replica_on(3).log.purged_offset > 7
         await cluster.node(3).leave()
         flip(cluster, 3, 1)
@@ -282,6 +281,189 @@ async def test_a_repair_does_not_bring_back_a_key_whose_tombstone_is_gone() -> N
         latest = {record.key: record.value for record in await cluster.records()}
         assert latest.pop(b"deleted", None) is None
         assert len(latest) == 28
+
+
+async def scrub_all(cluster: ReplicatedTopic) -> list[str]:
+    """Return the problems that remain."""
+    async with Admin(connect_clients(cluster)) as admin:
+        await scrub_cluster(admin)
+        return (await find_damage(admin, LIMIT_S)).problems()
+
+
+async def write_keys_and_a_tombstone(cluster: ReplicatedTopic) -> None:
+    """Offset 7 deletes the key of offset 1."""
+    for number in range(30):
+        await cluster.write(None if number == 7 else number, key="deleted" if number in (1, 7) else str(number))
+        await asyncio.sleep(0.1)
+
+
+@pytest.mark.parametrize("replicas", [NODES, (1,)])
+async def test_a_page_of_another_topic_is_not_served(replicas: tuple[int, ...]) -> None:
+    async with replicated_topic(replicas) as cluster:
+        for _ in range(10):
+            await cluster.write("own")
+        disk, (path,) = cluster.node(1).disk, cluster.segment_paths(1)
+        foreign = b"".join(batch(b"bad", key=b"k", base_offset=offset, leader_epoch=0) for offset in range(10))
+        assert len(foreign) == len(disk.files()[path])
+        disk.patch(path, 170, foreign[170:530])
+        assert len(await scrub_all(cluster)) == (replicas != NODES)
+        if replicas == NODES:
+            assert await cluster.read() == dict.fromkeys(range(10), "own")
+        else:
+            with pytest.raises(LogDamagedError):
+                await cluster.fetch_once(4)
+
+
+@pytest.mark.parametrize("damage", [((1, 13), (3, 11), (5, 9)), ((1, 13), (7,))])
+async def test_distrusted_batches_are_used_if_another_replica_has_their_neighbours(
+    damage: tuple[tuple[int, ...], ...],
+) -> None:
+    nodes = NODES[: len(damage)]
+    async with replicated_topic(nodes) as cluster:
+        await cluster.fill(range(30))
+        await cluster.until_in_sync()
+        await cluster.cut_power(*NODES)
+        for node_id, numbers in zip(nodes, damage, strict=True):
+            for number in numbers:
+                flip(cluster, node_id, number)
+        await cluster.start(*NODES)
+        await until_equal(cluster, nodes)
+        assert await cluster.read() == RECORDS
+
+
+async def test_compacted_logs_with_a_transaction_repair_each_other_in_several_segments() -> None:
+    async with replicated_topic((1, 2), COMPACTED) as cluster:
+        producer = await RawProducer(cluster, True).init()
+        await write_keys_and_a_tombstone(cluster)
+        await producer.send("committed")
+        await producer.end(commit=True)
+        for number in range(30, 50):
+            await cluster.write(None if number == 35 else number, key=str(number))
+            await asyncio.sleep(0.1)
+        assert cluster.replica_on(1).log.purged_offset > 30
+        records = await cluster.records()
+        for node_id in (1, 2):
+            for segment in (0, 2):
+                flip(cluster, node_id, node_id, segment=segment)
+        assert await scrub_all(cluster) == []
+        assert await cluster.records() == records
+
+
+async def test_a_log_that_gets_batches_without_a_tombstone_counts_as_purged() -> None:
+    """Otherwise a replica that has missed the tombstone could continue from it, and would keep the deleted key."""
+    async with replicated_topic((1, 2), COMPACTED | {"delete.retention.ms": "5000"}) as cluster:
+        await write_keys_and_a_tombstone(cluster)
+        with cluster.replica_on(2).pause_compaction():
+            await asyncio.sleep(5)
+            await cluster.write("x" * 400)
+            await cluster.write("x" * 400)
+            await until(lambda: cluster.replica_on(1).log.purged_offset, LIMIT_S, "the removal of the tombstone")
+            log = cluster.replica_on(2).log
+            assert (log.purged_offset, log.compacted_offset > 7) == (0, True)
+            for number in (0, -1):
+                flip(cluster, 2, number, segment=1)
+            assert await scrub_all(cluster) == []
+            assert (log.purged_offset, 7 in [offset for offset, _, _ in batches_of(log)]) == (8, False)
+
+
+async def test_a_copy_that_cannot_be_mixed_becomes_a_stray_log_when_the_loss_is_accepted() -> None:
+    async with replicated_topic((1, 2), COMPACTED) as cluster:
+        with cluster.replica_on(2).pause_compaction():
+            await write_keys_and_a_tombstone(cluster)
+            flip(cluster, 1, 2)
+            flip(cluster, 2, 0, segment=1)
+            problem, _ = await scrub_all(cluster)
+        assert "the copy of node 2 cannot be mixed with this log, and will be kept as a stray log" in problem
+        assert f"`ottla cluster accept-loss {TOPIC} --partition 0 --offsets 3-3`" in problem
+        async with Admin(connect_clients(cluster)) as admin:
+            await admin.accept_loss(TOPIC, 0, 3, 3)
+        await until(lambda: not broker_of(cluster, 2).repairs.has_damage(), LIMIT_S, "a new copy")
+        await until_equal(cluster, (1, 2))
+        assert {record.offset for record in await cluster.records()} == set(range(30)) - {1, 3, 7}
+        strays = broker_of(cluster, 2).replicas.stray_logs
+        (stray,) = await strays.all()
+        assert [header.base_offset for _, header in iter_headers(await strays.read(stray.folder, 0))] == [3]
+
+
+async def set_aside_the_last_copy(cluster: ReplicatedTopic, *, is_foreign: bool = False) -> None:
+    """Node 2 cannot open its log, and node 1 finds its own damage only when node 2 copies it."""
+    await cluster.fill(range(30))
+    await cluster.kill(2)
+    disk = cluster.node(2).disk
+    disk.flip_bit(f"{TOPIC}-0/partition.meta", 20)
+    if is_foreign:
+        (path,) = cluster.segment_paths(2)
+        disk.overwrite(path, b"".join(batch(b"a", b"b", base_offset=n, leader_epoch=0) for n in range(0, 30, 2)))
+        await disk.remove(f"{TOPIC}-0/log.checkpoint")
+    flip(cluster, 1, 3)
+    await cluster.start(2)
+    await until(broker_of(cluster, 1).repairs.has_damage, LIMIT_S, "the damage")
+
+
+async def test_a_leader_is_repaired_from_a_log_that_was_set_aside() -> None:
+    async with replicated_topic((1, 2)) as cluster:
+        await set_aside_the_last_copy(cluster)
+        await until_equal(cluster, (1, 2))
+        assert await cluster.read() == RECORDS
+        await until(lambda: not cluster.folders(2, "-replaced"), LIMIT_S, "the removal of the old log")
+        assert not cluster.folders(2, "-stray")
+
+
+@pytest.mark.parametrize("remedy", ["accept-loss", "reassign"])
+async def test_an_old_log_that_may_be_of_another_topic_is_neither_used_nor_deleted(remedy: str) -> None:
+    async with replicated_topic((1, 2)) as cluster:
+        await set_aside_the_last_copy(cluster, is_foreign=True)
+        (problem,) = await scrub_all(cluster)
+        assert "the copy of the old log of node 2 cannot be mixed" in problem
+        if remedy == "reassign":
+            await cluster.change_assignment(1)
+        else:
+            async with Admin(connect_clients(cluster)) as admin:
+                await admin.accept_loss(TOPIC, 0, 6, 7)
+            await until_equal(cluster, (1, 2))
+        await until(lambda: not cluster.folders(2, "-replaced"), LIMIT_S, "the end of the old log")
+        assert len(cluster.folders(2, "-stray")) == 1
+
+
+async def test_an_old_log_stays_until_the_new_copy_was_read_back() -> None:
+    """The new copy is damaged as it is written, and then the leader's at the same offsets."""
+    async with replicated_topic((1, 2), SMALL) as cluster:
+        await cluster.fill(range(30))
+        broker_of(cluster, 2).replicas.copy_again(cluster.replica_on(2).identity, "a test")
+        disk = cluster.node(2).disk
+
+        def damage_both(_step: str) -> None:
+            if cluster.folders(2, "-replaced") and len(cluster.segment_paths(2)) > 1:
+                disk.on_step = None
+                for node_id in (1, 2):
+                    flip(cluster, node_id, 1)
+
+        disk.on_step = damage_both
+        await until(lambda: disk.on_step is None, LIMIT_S, "a new copy")
+        await until(lambda: not cluster.folders(2, "-replaced"), LIMIT_S, "the removal of the old log")
+        assert await scrub_all(cluster) == []
+        assert await cluster.read() == RECORDS
+
+
+async def test_a_damaged_leader_is_repaired_from_a_follower_that_it_refuses() -> None:
+    """The follower's log is longer, and it cannot learn the high watermark until the leader knows its epochs."""
+    async with replicated_topic((1, 2)) as cluster:
+        # No checkpoint has the epochs of these records.
+        broker_of(cluster, 2).housekeeping.apply_retention = lambda: asyncio.sleep(0)  # type: ignore[method-assign]
+        await cluster.fill(range(30))
+        cluster.split(1, 2)
+        broker_of(cluster, 1).produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"late"))], 1)
+        await until(lambda: cluster.replica_on(1).log.flushed_offset == 31, LIMIT_S, "the longer log")
+        await cluster.cut_power(*NODES)
+        flip(cluster, 2, -5)
+        cluster.heal_all()
+        await cluster.start(2, 3)
+        await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
+        await cluster.change(ElectLeaders(unclean=True))
+        assert not cluster.replica_on(2).log.repair.knows_all_batches
+        await cluster.start(1)
+        await until_equal(cluster, (1, 2))
+        assert await cluster.read() == RECORDS
 
 
 async def test_a_scrub_begins_by_itself_keeps_its_rate_and_continues_after_a_restart() -> None:

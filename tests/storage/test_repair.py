@@ -11,7 +11,6 @@ from ottla.errors import OttlaError
 from ottla.lab.disk import SimDisk, SimFile
 from ottla.lab.loop import simulate
 from ottla.records.batch import HEADER_BYTES, iter_headers
-from ottla.records.buffer import Buffer
 from ottla.records.transactions import Marker, ProducerIdAndEpoch
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogDamagedError, UnusableCopyError
@@ -19,6 +18,7 @@ from ottla.storage.indexes import index_files
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.log_append import MarkerAppend, TransactionalAppend
 from ottla.storage.log_config import LogConfig
+from ottla.storage.log_repair import CopiedBatches
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of, values_of
 from tests.support.log_repair import (
@@ -275,8 +275,8 @@ async def test_a_batch_within_a_damaged_record_is_not_taken_for_one_of_the_log()
 
 
 def test_a_copy_that_does_not_fit_and_a_full_disk_change_nothing() -> None:
-    async def too_long(offsets: range) -> AsyncIterator[Buffer | range]:
-        yield batch(b"a", b"b", base_offset=offsets.start, leader_epoch=1)
+    async def too_long(offsets: range) -> AsyncIterator[CopiedBatches | range]:
+        yield CopiedBatches(batch(b"a", b"b", base_offset=offsets.start, leader_epoch=1))
 
     async def run() -> None:
         log = await plain_log()
@@ -387,10 +387,73 @@ async def test_a_removed_segment_that_was_empty_at_the_checkpoint_is_a_lost_end(
     assert (log.log_end_offset, log.lost_end) == (14, True)
 
 
+@pytest.mark.parametrize("then", ["nothing", "a restart", "a truncation", "a lost end"])
+async def test_the_batches_between_two_damaged_ones_are_distrusted(then: str) -> None:
+    """A misdirected write has replaced offset 11 with a valid batch of another log."""
+    intact, log = await plain_log(), await plain_log()
+    disk, path = disk_of(log), log.segments[-1].path
+    disk.patch(path, SIZE - 4, b"torn" + batch(b"xx", base_offset=11, leader_epoch=2))
+    disk.flip_bit(path, (3 if then == "a lost end" else 2) * SIZE + 65)
+    if then in ("a restart", "a lost end"):
+        log = restart(log)
+    else:
+        await scrub(log)
+    if then == "a truncation":
+        log.truncate_to(12)
+    damaged = range(10, 12 if then == "a truncation" else 13)
+    assert (log.repair.damaged_offsets(), unreadable_offsets(log, intact)) == ([damaged], list(damaged))
+    await log.repair.check_segments(0)
+    await log.repair.repair_segment(10, copies_from(intact), 0)
+    assert batches_of(log) == batches_of(intact)[: log.log_end_offset]
+
+
+async def test_copies_between_two_ranges_without_a_copy_are_trusted() -> None:
+    async def copies(offsets: range) -> AsyncIterator[CopiedBatches | range]:
+        assert offsets == range(5)
+        for offset, _, data in batches_of(intact)[:5]:
+            yield CopiedBatches(data) if offset == 2 else range(offset, offset + 1)
+
+    intact, log = await plain_log(), await plain_log()
+    for number in (0, 4):
+        disk_of(log).flip_bit(log.segments[0].path, number * SIZE + 65)
+    await repair(log, copies)
+    assert await scrub(restart(log)) == [range(2), range(3, 5)]
+
+
+@pytest.mark.parametrize("loses_checkpoint", [False, True])
+async def test_a_repair_takes_over_the_purged_offset_of_its_copies(loses_checkpoint: bool) -> None:
+    async def copies(offsets: range) -> AsyncIterator[CopiedBatches | range]:
+        yield CopiedBatches(batches_of(intact)[offsets.start][2], purged_offset=4, compacted_offset=10)
+
+    intact, log = await plain_log(), await plain_log()
+    state_of(log).compacted_to(10)
+    disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)
+    await repair(log, copies)
+    assert (log.purged_offset, log.purges, log.compacted_offset) == (4, 1, 10)
+    if loses_checkpoint:
+        disk_of(log).flip_bit("t-0/log.checkpoint", 20)
+    assert restart(log).purged_offset >= 4
+
+
+async def test_a_removed_marker_is_applied_only_with_the_records_that_replaced_its_transaction() -> None:
+    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", COMPACTED, now_ms=NOW_MS)
+    producer = ProducerIdAndEpoch(1, 0)
+    for key in (b"replaced", b"kept"):
+        log.append_as_leader(TransactionalAppend(batch_of(log, 1, key), producer), 1, NOW_MS)
+        log.append_as_leader(MarkerAppend(Marker(producer, True, 0), None), 1, NOW_MS)
+    for number in range(4):
+        for _ in range(6):
+            log.append_as_leader(batch(b"v", key=b"other" if number else b"replaced"), 1, NOW_MS)
+        await log.checkpoint()
+        await log.compact(high_watermark=log.log_end_offset, now_ms=NOW_MS + number * COMPACTED.delete_retention_ms)
+    assert 1 not in [offset for offset, _, _ in batches_of(log)]
+    assert log.purged_offset > 4
+
+
 @pytest.mark.parametrize(("offset", "epoch"), [(6, 2), (7, 1)])
 async def test_a_copy_with_a_lower_offset_or_epoch_changes_nothing(offset: int, epoch: int) -> None:
-    async def copies(_offsets: range) -> AsyncIterator[Buffer | range]:
-        yield batch(b"07", base_offset=offset, leader_epoch=epoch)
+    async def copies(_offsets: range) -> AsyncIterator[CopiedBatches | range]:
+        yield CopiedBatches(batch(b"07", base_offset=offset, leader_epoch=epoch))
 
     log = await plain_log()
     disk_of(log).flip_bit(log.segments[1].path, 2 * SIZE + 65)

@@ -6,11 +6,10 @@ from collections.abc import AsyncIterator
 import msgspec
 
 from ottla.lab.disk import SimDisk
-from ottla.records.buffer import Buffer
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_repair import Copies
+from ottla.storage.log_repair import CopiedBatches, Copies
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of
 from tests.support.transactional_logs import read_committed
@@ -52,10 +51,10 @@ def restart(log: PartitionLog) -> PartitionLog:
 
 
 def copies_from(source: PartitionLog, missing: range = range(0)) -> Copies:
-    async def copies(offsets: range) -> AsyncIterator[Buffer | range]:
+    async def copies(offsets: range) -> AsyncIterator[CopiedBatches | range]:
         for base_offset, _, data in batches_of(source):
             if base_offset in offsets:
-                yield range(base_offset, base_offset + 1) if base_offset in missing else data
+                yield range(base_offset, base_offset + 1) if base_offset in missing else CopiedBatches(data)
 
     return copies
 
