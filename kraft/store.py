@@ -10,6 +10,7 @@ never splits a batch. Term and vote are one atomic record (bugs R1, R2). Snapsho
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 
 import msgspec
 
@@ -23,6 +24,7 @@ from ottla.records.record import BatchBuilder, decode_batch
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, DiskFile, shortage
 from ottla.storage.disk_reads import BLOCKING
+from ottla.storage.disk_reserve import await_with_reserve
 from ottla.storage.errors import REPLACE_DIRECTORY, LogDamagedError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import METADATA_FOLDER
@@ -187,7 +189,7 @@ class RaftStore:
             if states:
                 await self._write_hard_state(states[-1])
             while persists:
-                await self._write(persists[0])
+                await await_with_reserve(self._disk, partial(self._write, persists[0]))
                 persists.popleft()
             await self._flush()
 

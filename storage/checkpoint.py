@@ -4,6 +4,7 @@ The file is never treated as empty: that would lose a vote, or delete data that 
     "OTCP" 4 | version 2 | payload length 4 | CRC-32C of version, length and payload 4 | payload
 """
 
+from functools import partial
 from struct import Struct
 
 from crc32c import crc32c
@@ -11,6 +12,7 @@ from crc32c import crc32c
 from ottla.common.formats import Format
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import Disk
+from ottla.storage.disk_reserve import await_with_reserve
 from ottla.storage.errors import UnreadableFileError
 
 _MAGIC = b"OTCP"
@@ -60,5 +62,5 @@ def read_known(disk: Disk, path: str, kind: Format) -> bytes | None:
 
 
 async def write(disk: Disk, path: str, payload: Buffer, version: int) -> None:
-    """Replace the file durably. Raises OSError and keeps the old content."""
-    await disk.write_atomic(path, encode(payload, version))
+    """Replace the file durably, on a full disk with its reserve. Raises OSError and keeps the old content."""
+    await await_with_reserve(disk, partial(disk.write_atomic, path, encode(payload, version)))

@@ -149,6 +149,14 @@ class Disk(Protocol):
         """Return the free space available to this process."""
         ...
 
+    def reserved_bytes(self) -> int:
+        """Return the size of the reserve file, which only occupies space (`disk_reserve`). Raises OSError."""
+        ...
+
+    def set_reserve(self, size: int) -> None:
+        """Shrink the reserve file, or let it grow, which may wait for the device. Raises OSError."""
+        ...
+
     def total_bytes(self) -> int:
         """Return the size of the volume, including other users' files."""
         ...

@@ -1,6 +1,7 @@
 """One node's data directory: its owner, its lock, and the partition logs in it.
 
     .lock                         held while a process uses the folder
+    .reserve                      space for deleting records on a full disk (disk_reserve.py)
     node.meta                     node id, cluster id, and how the node was configured
     .clean-shutdown               the last process closed every log; removed before anything is loaded
     <topic name>-<partition>/     a log; `partition.meta` holds the topic's UUID, which is its identity (KAFKA-12257)
@@ -14,6 +15,7 @@ A log that can't be read stays unchanged and is listed in `failed`: nothing is d
 import asyncio
 import re
 from collections.abc import AsyncIterable, Callable, Sequence
+from functools import partial
 from itertools import count
 from typing import NamedTuple
 
@@ -24,6 +26,7 @@ from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, DiskFile, DiskLock
+from ottla.storage.disk_reserve import with_reserve
 from ottla.storage.errors import DataDirectoryError, LogOfflineError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
@@ -105,7 +108,7 @@ class LogDirectory:
         Raises DataDirectoryError (in use, not writable, another node's or cluster's), UnreadableFileError.
         """
         try:
-            lock = disk.lock(LOCK_FILE)
+            lock = with_reserve(disk, partial(disk.lock, LOCK_FILE))
         except OSError as error:
             raise DataDirectoryError(
                 f"the data directory is not writable: {error}; give this user write permission there, or set another "
@@ -360,7 +363,7 @@ class LogDirectory:
 
     async def _rename(self, folder: str, target: str) -> str:
         try:
-            self.disk.rename(folder, target)
+            with_reserve(self.disk, partial(self.disk.rename, folder, target))
             await self.disk.sync_folder("")
         except OSError as error:
             self.failed[folder] = LogOfflineError(f"{folder} could not be renamed: {error}")

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 
 from ottla.storage import append_times, log_checkpoint
+from ottla.storage.disk import DISK_FULL_ERRNOS
 from ottla.storage.errors import SegmentDamagedError
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.log_config import LogConfig
@@ -255,6 +256,12 @@ async def _save_side_files(log: LogState, segment: Segment) -> None:
         except SegmentDamagedError:
             # The repair needs this checkpoint.
             log.damage.suspect(segment)
+        except OSError as error:
+            if error.errno not in DISK_FULL_ERRNOS:
+                raise
+            # A deletion needs this checkpoint. The indexes stay in memory until a later one has room for them.
+            await save_snapshot(segment.disk, segment)
+            return
         await save_snapshot(segment.disk, segment)
         segment.has_side_files = True
     if not segment.was_read:

@@ -31,6 +31,7 @@ T = TypeVar("T")
 
 FOLDER_MODE, FILE_MODE = 0o750, 0o640
 """Owner and group only: the logs hold records and SCRAM keys."""
+RESERVE_FILE = ".reserve"
 SYNC_THREADS = WORK_THREADS = 4
 READ_THREADS = 8
 RECENT_BYTES = 8 << 20
@@ -419,6 +420,24 @@ class RealDisk:
         volume = os.statvfs(self.root)
         return volume.f_bavail * volume.f_frsize
 
+    def reserved_bytes(self) -> int:
+        """Return the size of the reserve file; 0 if there is none. Raises OSError."""
+        try:
+            return (self.root / RESERVE_FILE).stat().st_size
+        except FileNotFoundError:
+            return 0
+
+    def set_reserve(self, size: int) -> None:
+        """Shrink the reserve file, or let it grow. Raises OSError."""
+        if size <= self.reserved_bytes():
+            os.truncate(self._full(RESERVE_FILE), size)
+            return
+        fd = os.open(self._full(RESERVE_FILE), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
+        try:
+            _allocate(fd, size)
+        finally:
+            os.close(fd)
+
     def total_bytes(self) -> int:
         """Return the size of the volume. Raises OSError."""
         volume = os.statvfs(self.root)
@@ -430,6 +449,19 @@ class RealDisk:
 
 def _parent(path: str) -> str:
     return path.rpartition("/")[0]
+
+
+def _allocate(fd: int, size: int) -> None:
+    """Make a file occupy `size` bytes of the disk."""
+    if sys.platform == "linux":
+        try:
+            os.posix_fallocate(fd, 0, size)
+        except OSError as error:
+            if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
+                raise
+    # Zeros would occupy nothing on a file system that compresses.
+    while (missing := size - os.fstat(fd).st_size) > 0:
+        os.write(fd, os.urandom(missing))
 
 
 def _write_synced(full: str, data: Buffer) -> None:

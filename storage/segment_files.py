@@ -3,8 +3,11 @@
 All other modules get segments here and read them through `Segment.file`.
 """
 
+from functools import partial
+
 from ottla.common.concurrency import cancelled_by_us
 from ottla.storage.disk import Disk, DiskFile
+from ottla.storage.disk_reserve import with_reserve
 from ottla.storage.lost_end import LostEnd
 from ottla.storage.segment import Segment
 from ottla.storage.segment_name import SegmentName, parse
@@ -43,7 +46,7 @@ class SegmentFiles:
 
     def create_segment(self, name: SegmentName, interval: int, now_ms: int) -> Segment:
         """Create a segment. Raises OSError."""
-        file = self.disk.open(f"{self.folder}/{name.file_name}", create=True)
+        file = with_reserve(self.disk, partial(self.disk.open, f"{self.folder}/{name.file_name}", create=True))
         segment = Segment(self.disk, self.folder, name, file, interval)
         segment.created_ms = segment.last_append_ms = now_ms
         return segment

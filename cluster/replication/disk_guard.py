@@ -4,16 +4,20 @@ A node that cannot write its metadata log takes no part in the cluster and canno
 While less than a reserve is free, neither producers nor replication can append to partitions. Reads continue, and
 appends resume as soon as space is free. Transactions may use half of the reserve to end: an open one keeps records from
 being uploaded or compacted, so the disk could not free itself.
+
+Another program can still fill the disk. For that case the guard keeps the reserve file of `storage/disk_reserve`.
 """
 
 import asyncio
 import logging
 from collections.abc import Hashable
+from functools import partial
 
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.common.callbacks import Callbacks
 from ottla.common.node_log import get_logger
 from ottla.storage.disk import Disk
+from ottla.storage.disk_reserve import RESERVE_FILE_BYTES
 from ottla.storage.errors import DiskFullError
 
 log = get_logger("disk")
@@ -90,7 +94,18 @@ class DiskGuard:
         """Check the disk until cancelled."""
         while True:
             pause_s = self.check_free_space()
+            await self._refill_reserve_file()
             await asyncio.sleep(pause_s)
+
+    async def _refill_reserve_file(self) -> None:
+        """Give the reserve file its size, unless that would stop the partitions."""
+        try:
+            missing_bytes = RESERVE_FILE_BYTES - self._disk.reserved_bytes()
+            if 0 < missing_bytes <= self._free_bytes - self._reserve_bytes:
+                await self._disk.work(partial(self._disk.set_reserve, RESERVE_FILE_BYTES))
+                self._free_bytes -= missing_bytes
+        except OSError as error:
+            self._lines.write(logging.WARNING, "no space is reserved for deletions", error=str(error))
 
     def _set_full(self, *, full: bool) -> None:
         if full and not self.full:

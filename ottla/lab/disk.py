@@ -122,6 +122,7 @@ class SimDisk:
         self.locked: set[str] = set()
         self.failed_syncs: set[str] = set()
         """The files whose sync an impairment has made fail for the running process."""
+        self._reserved_bytes = 0
         self._root = Folder(None)
 
     # Faults.
@@ -173,8 +174,8 @@ class SimDisk:
         return len(self._file(path).durable)
 
     def used_bytes(self) -> int:
-        """Return the total size of all files."""
-        return sum(len(node.content) for node in self._root.files())
+        """Return the total size of all files, and of the reserve."""
+        return self._reserved_bytes + sum(len(node.content) for node in self._root.files())
 
     def files(self) -> dict[str, bytes]:
         """Return the current content of every file by path."""
@@ -327,6 +328,16 @@ class SimDisk:
     def free_bytes(self) -> int:
         """Return the free space; 2**40 for a disk without a capacity."""
         return 2**40 if self.capacity is None else max(0, self.capacity - self.used_bytes())
+
+    def reserved_bytes(self) -> int:
+        """Return the size of the reserve."""
+        return self._reserved_bytes
+
+    def set_reserve(self, size: int) -> None:
+        """Change the size of the reserve. It is only a number, so it takes no memory. Raises OSError."""
+        if size > self._reserved_bytes:
+            self.check_write("the reserve", size - self._reserved_bytes)
+        self._reserved_bytes = size
 
     def total_bytes(self) -> int:
         """Return the capacity; 2**40 for a disk without one."""

@@ -71,6 +71,12 @@ class ProcessDisk:
     def free_bytes(self) -> int:
         return self._alive().free_bytes()
 
+    def reserved_bytes(self) -> int:
+        return self._alive().reserved_bytes()
+
+    def set_reserve(self, size: int) -> None:
+        self._alive().set_reserve(size)
+
     def total_bytes(self) -> int:
         return self._alive().total_bytes()
 

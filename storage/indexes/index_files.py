@@ -32,15 +32,15 @@ class SavedIndexes(NamedTuple):
 
 
 async def save(disk: Disk, stem: str, indexes: SavedIndexes) -> None:
-    """Write the files. Raises OSError."""
+    """Write the files, without the disk's reserve: they may be large, and can be rebuilt. Raises OSError."""
     offsets = indexes.size.to_bytes(8, "big") + indexes.end_offset.to_bytes(8, "big") + indexes.offsets.encode()
     times = indexes.last_append_ms.to_bytes(8, "big") + indexes.times.encode()
     version = INDEX_VERSION
     if indexes.transactions is not None:
         version, transactions = WITH_TRANSACTIONS, msgspec.msgpack.encode((indexes.size, indexes.transactions))
-        await checkpoint.write(disk, f"{stem}.txnindex", transactions, INDEX_VERSION)
-    await checkpoint.write(disk, f"{stem}.index", offsets, version)
-    await checkpoint.write(disk, f"{stem}.timeindex", times, INDEX_VERSION)
+        await disk.write_atomic(f"{stem}.txnindex", checkpoint.encode(transactions, INDEX_VERSION))
+    await disk.write_atomic(f"{stem}.index", checkpoint.encode(offsets, version))
+    await disk.write_atomic(f"{stem}.timeindex", checkpoint.encode(times, INDEX_VERSION))
 
 
 def load(disk: Disk, stem: str, base_offset: int) -> SavedIndexes | None:

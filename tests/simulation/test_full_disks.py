@@ -9,12 +9,15 @@ from ottla.cluster.replication.disk_guard import MAX_FILL_BYTES_PER_S, POLL_MAX_
 from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.requests import DeleteTopics
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.storage.disk_reads import BLOCKING
+from ottla.storage.disk_reserve import RESERVE_FILE_BYTES
 from ottla.storage.errors import DiskFullError
 from tests.simulation import one_partition
 from tests.simulation.brokers import TOPIC, leader_id
 from tests.simulation.one_partition import leading, new_isr, produce, retain
+from tests.simulation.replicated_topic import replicated_topic
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
@@ -35,7 +38,8 @@ def fill(node: SimNode) -> None:
 
 
 def fill_up(node: SimNode) -> None:
-    """Fill the node's disk completely, as if another program's files had used the reserve."""
+    """Fill the node's disk completely, as if another program's files had used the reserve and the reserve file."""
+    node.disk.set_reserve(0)
     node.disk.capacity = node.disk.used_bytes()
 
 
@@ -163,6 +167,34 @@ async def test_a_deletion_on_the_leader_frees_a_followers_full_disk() -> None:
     await broker.delete_records.delete(ANYBODY, TOPIC, 0, -1)
     await until(lambda: len(partition.leader().isr) == 3, 60.0, "a full ISR")
     await cluster.stop()
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("deletion", ["retention", "records", "topic"])
+async def test_deleting_works_on_disks_that_another_program_keeps_full(deletion: str, nodes: int) -> None:
+    async with replicated_topic(range(1, nodes + 1), {"min.insync.replicas": "1"}, nodes=nodes) as cluster:
+        await cluster.write("x" * 100_000)
+        await cluster.until_in_sync()
+
+        async def take_free_space() -> None:
+            while any(cluster.segment_paths(node_id) for node_id in cluster.ids):
+                for node in cluster.nodes:
+                    node.disk.capacity = node.disk.used_bytes()
+                await asyncio.sleep(0.1)
+
+        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+            tasks.create_task(take_free_space())
+            await asyncio.sleep(2 * POLL_MAX_S)
+            if deletion == "retention":
+                await retain(cluster, 1000)
+            elif deletion == "records":
+                await cluster.delete_before(-1)
+            else:
+                await cluster.change(DeleteTopics(names=(TOPIC,)))
+        for node in cluster.nodes:
+            assert node.disk.reserved_bytes() < RESERVE_FILE_BYTES
+            node.disk.capacity = None
+        await until(lambda: {node.disk.reserved_bytes() for node in cluster.nodes} == {RESERVE_FILE_BYTES}, 10, "space")
 
 
 @pytest.mark.parametrize("page_type", [ReadyPage, ReadyStatePage])

@@ -362,3 +362,11 @@ def test_the_error_for_an_impossible_data_directory_says_so(tmp_path: Path) -> N
     (tmp_path / "file").write_text("")
     with pytest.raises(DataDirectoryError, match="can't be used"):
         RealDisk(tmp_path / "file" / "data")
+
+
+def test_the_reserve_occupies_space_until_it_is_released(disk: Disk, tmp_path: Path) -> None:
+    for size in (1 << 20, 1 << 16, 1 << 20, 0):
+        disk.set_reserve(size)
+        assert disk.reserved_bytes() == size
+        if isinstance(disk, RealDisk):
+            assert (tmp_path / ".reserve").stat().st_blocks * 512 in range(size, size + (1 << 16))
