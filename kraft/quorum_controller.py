@@ -43,6 +43,7 @@ from ottla.kraft.metadata.requests import (
     ElectLeaders,
     FenceBroker,
     MoveLeadersOff,
+    ReadIndex,
     RebalanceLeaders,
     RegisterBrokerRequest,
     Request,
@@ -175,6 +176,8 @@ class QuorumController:
         self._commits = commits
         self._pending: MetadataImage | None = None
         self._proposed_offset = -1
+        self._broker_offsets: dict[int, int] = {}
+        """The offset of the last proposal since the take-over that has changed each broker."""
         self._leader: int | None = None
         self._suspects: set[int] = set()
         self._unsettled: set[int] = set()
@@ -275,6 +278,7 @@ class QuorumController:
         # The previous controller may not have finished the partition changes of these brokers.
         self._unsettled = set(self._metadata.image.brokers)
         self._settling.clear()
+        self._broker_offsets.clear()
         if not self._metadata.image.cluster_id:
             await self._handle(self.bootstrap)
             log.info("cluster formed", cluster_id=self._metadata.image.cluster_id)
@@ -413,9 +417,21 @@ class QuorumController:
         elif isinstance(request, AlterPartition) and result.records and any(isr.log_lost for isr in request.proposals):
             self._presence.note_damage(request.node_id)
         if not result.records:
-            return ControllerAnswer(pending.offset, result.reply)
+            return ControllerAnswer(self._required_offset(request, pending), result.reply)
         await self._applied(self._propose(pending, result.records, offset))
         return ControllerAnswer(offset, result.reply)
+
+    def _required_offset(self, request: Request, pending: MetadataImage) -> int:
+        """Return the offset that the caller must apply before it trusts a reply without records.
+
+        A read depends only on what is committed, and the renewal of a lease also on the proposals that change its own
+        broker. If they waited for all proposals, slow commits would make every read fail and every lease end.
+        """
+        if isinstance(request, ReadIndex):
+            return self._driver.node.commit_index
+        if not isinstance(request, BrokerHeartbeat) or request.asks_to_stop or request.wants_shutdown:
+            return pending.offset
+        return max(self._driver.node.commit_index, self._broker_offsets.get(request.node_id, -1))
 
     async def _decide(self, request: Request) -> tuple[_RequestInputs, ControllerResult]:
         if isinstance(request, BULK_REQUESTS):
@@ -475,6 +491,9 @@ class QuorumController:
         delta.replay_all(batch)
         proposed = _Proposed(self._driver.propose([records.encode(batch, delta.metadata_level)]), perf_counter_ns())
         self._pending, self._proposed_offset = delta.apply(offset, base.term), offset
+        for node_id, broker in self._pending.brokers.items():
+            if broker != base.brokers.get(node_id):
+                self._broker_offsets[node_id] = offset
         return proposed
 
     async def _applied(self, proposed: _Proposed) -> None:

@@ -1,7 +1,8 @@
 """The retry loop of a node: attempts with growing pauses until a deadline."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from contextlib import asynccontextmanager
 from typing import TypeVar
 
 from ottla.errors import ErrorCode, OttlaError
@@ -49,3 +50,27 @@ async def retry_with_backoff(
         pause_s = min(GROWTH * pause_s, max_pause_s)
         left_s = deadline_s - loop.time()
     raise RetryTimeoutError(f"within {timeout_s:.3g} s: {reason}")
+
+
+@asynccontextmanager
+async def timeout_on_change(target: Callable[[], object], interval_s: float) -> AsyncIterator[None]:
+    """Raise TimeoutError in an attempt once `target` returns another value, which is checked every `interval_s`.
+
+    A fixed timeout would discard every answer of a target that is only slow, and send it the same work again.
+    """
+    loop, first_target = asyncio.get_running_loop(), target()
+    timer: asyncio.TimerHandle
+    async with asyncio.timeout(None) as timeout:
+
+        def check_target() -> None:
+            nonlocal timer
+            if target() == first_target:
+                timer = loop.call_later(interval_s, check_target)
+            else:
+                timeout.reschedule(loop.time())
+
+        timer = loop.call_later(interval_s, check_target)
+        try:
+            yield
+        finally:
+            timer.cancel()

@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 
-from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff, timeout_on_change
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
@@ -39,6 +39,7 @@ class ControllerClient:
     ) -> None:
         """Register for requests. `controller` is this node's own, which answers while it is the active one."""
         self._controllers = peers.register(ASK_CONTROLLER, self, locator)
+        self._locator = locator
         self._controller = controller
         self._metadata = metadata
 
@@ -58,14 +59,13 @@ class ControllerClient:
 
         Raises the controller's refusal, or ControllerUnavailableError.
 
-        A request whose answer was lost is sent again, so the reply may say that the change already exists.
+        A request is sent again after a lost connection or a change of the controller, so the reply may then say that
+        the change already exists.
         """
         # Not `call_target`: if the metadata does not arrive in time, another controller must answer.
-        attempt = partial(self._attempt, request)
+        attempt = partial(self._attempt_while_leading, request)
         try:
-            return await retry_with_backoff(
-                attempt, timeout_s, ATTEMPT_S, retry_on=RETRIABLE_CODES, max_pause_s=RETRY_S
-            )
+            return await retry_with_backoff(attempt, timeout_s, retry_on=RETRIABLE_CODES, max_pause_s=RETRY_S)
         except RetryTimeoutError as error:
             raise ControllerUnavailableError(f"no active controller answered {error}") from None
 
@@ -75,6 +75,17 @@ class ControllerClient:
             return await self._attempt(request, timeout_s)
         except (PeerGoneError, NotControllerError, TimeoutError) as error:
             raise ControllerUnavailableError(str(error) or "no answer in time") from error
+
+    @property
+    def why_unanswered(self) -> str:
+        """Return why a request has no answer yet, and the solution."""
+        if self._locator.leadership()[0] is None:
+            return self._locator.why_missing
+        return "the metadata quorum commits slowly: try again, and check the disks and links of its voters"
+
+    async def _attempt_while_leading(self, request: ControllerRequest, timeout_s: float) -> Reply:
+        async with timeout_on_change(self._locator.leadership, ATTEMPT_S):
+            return await self._attempt(request, timeout_s)
 
     async def _attempt(self, request: ControllerRequest, timeout_s: float) -> Reply:
         async with asyncio.timeout(timeout_s):

@@ -29,6 +29,10 @@ class ControllerLocator:
         """Name the target in a message."""
         return "the active controller"
 
+    def leadership(self) -> tuple[int | None, int]:
+        """Return the leader of the quorum that this node knows, or None, and its term."""
+        return self._driver.node.leader_id, self._driver.node.term
+
     @property
     def why_missing(self) -> str:
         """Return why this node knows no controller, and the solution."""

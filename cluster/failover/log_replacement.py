@@ -33,7 +33,8 @@ from ottla.storage.replaced_logs import ReplacedLog
 
 log = get_logger("replicas")
 
-CONTROLLER_TIMEOUT_S = 2.0
+CONTROLLER_TIMEOUT_S = 30.0
+"""Longer than a slow commit: a log is replaced only after the reply, and each new request ends a leader epoch."""
 RETRY_S = 1.0
 
 

@@ -43,6 +43,7 @@ class Lifecycle:
                         broker.follower.follow_metadata(),
                         broker.log_replacement.run_replacements(),
                         *(service.run_coordinators() for service in broker.coordinator_services),
+                        broker.producer_ids.request_blocks(),
                         broker.marker_sender.send_markers(),
                         broker.publish.rounds.run_rounds(),
                         broker.housekeeping.run_housekeeping(),

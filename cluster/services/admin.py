@@ -1,6 +1,7 @@
 """Sends changes of the metadata to the active controller, and allocates producer ids."""
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 
 from msgspec.structs import replace
@@ -9,6 +10,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
 from ottla.cluster.failover.metadata_follower import MetadataFollower
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
@@ -47,6 +49,7 @@ log = get_logger("topics")
 
 DEFAULT_TIMEOUT_S = 15.0
 MAX_TIMEOUT_S = 60.0
+BLOCK_RETRY_S = 0.1
 
 
 class AdminService(MetadataView):
@@ -175,25 +178,47 @@ def _max_wait_s(time_left_s: float | None) -> float:
 
 
 class ProducerIdManager:
-    """Allocates producer ids from blocks that the controller assigns to this broker."""
+    """Allocates producer ids from blocks that the controller assigns to this broker.
+
+    One task requests the blocks. A commit may take longer than any caller waits, and its block serves the next ones.
+    """
 
     def __init__(self, controller: ControllerClient, incarnation: Incarnation) -> None:
         self._controller = controller
         self._incarnation = incarnation
         self._next = self._end = 0
+        self._needs_block = asyncio.Event()
+        self._has_block = asyncio.Event()
+        self._lines = RateLimitedLogger(log)
 
     async def next(self, time_left_s: float | None) -> int:
         """Return a producer id that is unique forever. Raises ControllerUnavailableError."""
-        while self._next >= self._end:
-            reply = await self._controller.call(
-                AllocateProducerIds(node_id=self._incarnation.node_id, broker_epoch=self._incarnation.broker_epoch),
-                _max_wait_s(time_left_s),
-            )
-            assert isinstance(reply, ProducerIdBlock), reply
-            # Each waiting caller has requested a block. The first one is used, and the others are dropped while it
-            # lasts.
-            if self._next >= self._end:
-                self._next, self._end = reply.first_id, reply.first_id + reply.count
+        wait_s = _max_wait_s(time_left_s)
+        try:
+            async with asyncio.timeout(wait_s):
+                while self._next >= self._end:
+                    self._has_block.clear()
+                    self._needs_block.set()
+                    await self._has_block.wait()
+        except TimeoutError:
+            reason = self._controller.why_unanswered
+            raise ControllerUnavailableError(f"no producer id was allocated within {wait_s:.3g} s: {reason}") from None
         producer_id = self._next
         self._next += 1
         return producer_id
+
+    async def request_blocks(self) -> None:
+        """Request a block whenever a caller has found no id left, until cancelled."""
+        while await self._needs_block.wait():
+            own = self._incarnation
+            request = AllocateProducerIds(node_id=own.node_id, broker_epoch=own.broker_epoch)
+            try:
+                reply = await self._controller.call(request, MAX_TIMEOUT_S)
+            except OttlaError as error:
+                self._lines.write(logging.INFO, "no producer ids yet", reason=str(error))
+                await asyncio.sleep(BLOCK_RETRY_S)
+                continue
+            assert isinstance(reply, ProducerIdBlock), reply
+            self._next, self._end = reply.first_id, reply.first_id + reply.count
+            self._needs_block.clear()
+            self._has_block.set()

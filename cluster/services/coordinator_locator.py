@@ -135,6 +135,11 @@ class TransactionCoordinatorLocator:
         number = await self._topic.partition_of(request.key)
         return self._topic.leader(self._admin.image, number)
 
+    def known_coordinator(self, transactional_id: str) -> int:
+        """Return the coordinator in this node's metadata, or -1. Unlike `find`, it raises and creates nothing."""
+        topic = self._admin.image.topic(TRANSACTIONS_TOPIC)
+        return -1 if topic is None else topic.partitions[partition_for(transactional_id, len(topic.partitions))].leader
+
     def describe(self, request: TransactionRequest) -> str:
         """Name the target in a message."""
         return f"the coordinator of transactional id {request.key!r}"

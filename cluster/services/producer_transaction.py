@@ -3,12 +3,12 @@
 Otherwise a late or forged batch would open a transaction that never ends, and stop the last stable offset.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.peers.network import TrafficClass
-from ottla.cluster.peers.rpc import ATTEMPT_S, RpcEndpoint, RpcMethod
+from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.transactions.requests import AddPartitions
 from ottla.errors import ErrorCode, OttlaError
@@ -36,10 +36,10 @@ class ProducerTransaction:
     """
 
     def __init__(
-        self, coordinator: RpcEndpoint[AddPartitions, Verified], transactional_id: str, *, adds_partitions: bool
+        self, ask: Callable[[AddPartitions], Awaitable[Verified]], transactional_id: str, *, adds_partitions: bool
     ) -> None:
         self.adds_partitions = adds_partitions
-        self._coordinator = coordinator
+        self._ask_coordinator = ask
         self._transactional_id = transactional_id
         self._results: dict[tuple[Partition, int, ProducerIdAndEpoch], Verified | OttlaError] = {}
         """By partition, leader epoch and producer."""
@@ -59,7 +59,7 @@ class ProducerTransaction:
         request = AddPartitions(self._transactional_id, producer, names, verify_only=not self.adds_partitions)
         result: Verified | OttlaError
         try:
-            result = await self._coordinator.call_target(request, ATTEMPT_S / 2)
+            result = await self._ask_coordinator(request)
         except OttlaError as error:
             result = error
             if error.retriable:

@@ -6,7 +6,9 @@ from functools import partial
 
 from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.errors import UnknownTopicOrPartitionError
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff, timeout_on_change
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID
@@ -15,7 +17,7 @@ from ottla.cluster.services.coordinator_locator import CoordinatorLocator, Trans
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.producer_transaction import VERIFY, ProducerTransaction, Verified
 from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX
-from ottla.cluster.transactions.coordinators import TransactionCoordinators
+from ottla.cluster.transactions.coordinators import COMMIT_TIMEOUT_S, TransactionCoordinators
 from ottla.cluster.transactions.errors import InvalidTransactionTimeoutError, TransactionalIdNotFoundError
 from ottla.cluster.transactions.records import TopicPartition, TransactionMetadata, by_topic
 from ottla.cluster.transactions.requests import AddPartitions, EndTransaction, InitProducer
@@ -27,6 +29,8 @@ from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
 from ottla.records.transactions import ProducerIdAndEpoch
 
 ID_BYTES_MAX = 1000
+VERIFY_S = 1.0
+"""How long a verification is repeated after errors. The producer then sends its batch again."""
 
 
 class TransactionService:
@@ -50,6 +54,7 @@ class TransactionService:
         self._group_location = group_location
         self._metadata_view = metadata_view
         self._authorizer = authorizer
+        self._rpc = rpc
         self._verifications = rpc.register(VERIFY, self, location)
 
     async def coordinator(self, caller: Caller, transactional_id: str) -> int:
@@ -117,11 +122,28 @@ class TransactionService:
         to the transaction instead of the client (KIP-890).
         """
         self._check_id(caller, request, transactional_id)
-        return ProducerTransaction(self._verifications, transactional_id, adds_partitions=adds_partitions)
+        return ProducerTransaction(self._verify, transactional_id, adds_partitions=adds_partitions)
 
     def publish_transaction(self, transactional_id: str) -> ProducerTransaction:
         """Return the transaction for a batch of an atomic publish. A node has chosen its id, so it needs no right."""
-        return ProducerTransaction(self._verifications, transactional_id, adds_partitions=False)
+        return ProducerTransaction(self._verify, transactional_id, adds_partitions=False)
+
+    async def _verify(self, request: AddPartitions) -> Verified:
+        """Ask the coordinator, which answers once its log is committed. Raises PeerGoneError and its errors."""
+
+        def route() -> tuple[int, int | None, bool]:
+            # Without a lease, this node may not learn of another coordinator.
+            node_id = self._location.known_coordinator(request.key)
+            return node_id, self._rpc.find_relay(node_id), self._metadata_view.advertised_metadata.stale
+
+        async def attempt(left_s: float) -> Verified:
+            async with timeout_on_change(route, VERIFY_S):
+                return await self._verifications.call_target_once(request, left_s + COMMIT_TIMEOUT_S)
+
+        try:
+            return await retry_with_backoff(attempt, VERIFY_S)
+        except RetryTimeoutError as error:
+            raise PeerGoneError(f"{self._location.describe(request)} has not answered {error}") from None
 
     async def handle_rpc(self, request: AddPartitions) -> Verified:
         """Verify or add partitions for their leader."""

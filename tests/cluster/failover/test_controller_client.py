@@ -26,11 +26,13 @@ class World:
     def __init__(self, leader: int | None, *answers: ControllerAnswer | Exception) -> None:
         self.answers = list(answers)
         self.asked = 0
+        self.commit_s = 0.0
         self.waited_for: list[int] = []
         self.image = SimpleNamespace(offset=6)
         node: Any = self
         membership = SimpleNamespace(voters={1, 2, 3})
-        driver: Any = SimpleNamespace(node_id=1, node=SimpleNamespace(leader_id=leader, membership=membership))
+        driver: Any = SimpleNamespace(node_id=1, node=SimpleNamespace(leader_id=leader, term=1, membership=membership))
+        self.raft = driver.node
         links: Any = SimpleNamespace(dead=())
         self.client = ControllerClient(PeerRpc(1, node, node), ControllerLocator(driver, links), node, node)
         """The client of node 1."""
@@ -43,6 +45,7 @@ class World:
     async def submit(self, _request: object) -> ControllerAnswer:
         self.asked += 1
         answer = self.answers.pop(0)
+        await asyncio.sleep(self.commit_s)
         if isinstance(answer, Exception):
             raise answer
         return answer
@@ -100,3 +103,13 @@ def test_a_missing_controller_is_reported_in_time() -> None:
         simulate(world.client.call(REQUEST, 2.0))
     with pytest.raises(ControllerUnavailableError, match="knows no leader"):
         simulate(world.client.call_once(REQUEST, 2.0))
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(("term", "asked"), [(1, 1), (2, 2)])
+async def test_a_slow_request_is_repeated_only_after_an_election(term: int, asked: int) -> None:
+    world = World(2, ControllerAnswer(7, Done()), ControllerAnswer(8, Done()))
+    world.commit_s = 7.0
+    asyncio.get_running_loop().call_later(3.0, setattr, world.raft, "term", term)
+    assert await world.client.call(REQUEST, 20.0) == Done()
+    assert world.asked == asked

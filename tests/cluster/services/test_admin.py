@@ -74,8 +74,11 @@ async def test_concurrent_requests_get_unique_producer_ids() -> None:
     controller = Controller()
     me: Any = SimpleNamespace(node_id=1, broker_epoch=5)
     ids = ProducerIdManager(controller, me)  # type: ignore[arg-type]
-    given = await asyncio.gather(*(ids.next(None) for _ in range(4)))
-    given += [await ids.next(None) for _ in range(20)]
+    async with asyncio.TaskGroup() as tasks:
+        requesting = tasks.create_task(ids.request_blocks())
+        given = await asyncio.gather(*(ids.next(None) for _ in range(4)))
+        given += [await ids.next(None) for _ in range(20)]
+        requesting.cancel()
     assert len(set(given)) == len(given)
     assert max(given) < controller.blocks * COUNT
 
