@@ -2,6 +2,11 @@
 
 Requests are handled against the pending image, which includes records that are proposed but not committed yet. A
 reply is held back until its records are committed.
+
+A broker is fenced when its lease has expired, its port refuses connections, or a new process registers in its place.
+All brokers that are known to be dead are fenced in one log entry, so that they leave each ISR together. Fenced one by
+one, the first would lose its eligibility to the others although nothing was committed in between. After an outage the
+controller therefore first learns the state of every broker, which takes at most one session.
 """
 
 import asyncio
@@ -37,6 +42,7 @@ from ottla.kraft.metadata.requests import (
     AlterPartitionReassignments,
     Bootstrap,
     BrokerHeartbeat,
+    ComparedLogs,
     CreatePartitions,
     CreateTopics,
     DeleteTopics,
@@ -52,6 +58,7 @@ from ottla.kraft.metadata.requests import (
 )
 from ottla.kraft.metadata.safe_stop import NO_STOP_FACTS, StopFacts
 from ottla.kraft.metadata.soft_state.broker_clocks import BrokerClocks
+from ottla.kraft.metadata.soft_state.broker_deaths import BrokerDeaths
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata.soft_state.broker_presence import BrokerPresence
 from ottla.kraft.metadata_cache import MetadataCache
@@ -141,6 +148,7 @@ class QuorumController:
     """Handles requests that change the metadata, and fences silent brokers, while this node leads the quorum.
 
     Bulk requests are decided in the threads of `disk`. `commits` measures how long records take to be applied here.
+    `incarnation` identifies this process.
     """
 
     def __init__(
@@ -154,6 +162,7 @@ class QuorumController:
         clock: Clock,
         disk: Disk,
         commits: Durations,
+        incarnation: UUID,
     ) -> None:
         self.on_deposed: Callbacks[()] = Callbacks()
         """Runs when this node has lost leadership."""
@@ -163,6 +172,8 @@ class QuorumController:
         """Returns the partitions led by a broker that receive records, as far as this node knows. They get a new leader
         before all others.
         """
+        self.compare_logs: Callable[[Collection[tuple[str, int]]], Awaitable[tuple[ComparedLogs, ...]]] | None = None
+        """Asks the replicas of these partitions for their logs. Without it, every unclean election is refused."""
         self.bootstrap = Bootstrap()
         """The first request in a new cluster."""
         self._node_id = driver.node_id
@@ -180,6 +191,8 @@ class QuorumController:
         """The offset of the last proposal since the take-over that has changed each broker."""
         self._leader: int | None = None
         self._suspects: set[int] = set()
+        self._incarnation = incarnation
+        self._deaths = BrokerDeaths()
         self._unsettled: set[int] = set()
         # Partition changes of these brokers that are proposed and may not be committed yet.
         self._settling: deque[_Proposed] = deque()
@@ -207,6 +220,12 @@ class QuorumController:
         """Return whether this node is the active controller, and no other node can become it."""
         return self.active and list(self._voters()) == [self._node_id]
 
+    def running_brokers(self) -> set[int]:
+        """Return the brokers whose processes are known to run and are not stopping, even if they are still fenced."""
+        brokers = self._metadata.image.brokers
+        leaving = {node_id for node_id, broker in brokers.items() if broker.in_controlled_shutdown}
+        return set(self._leases.heard) - leaving - set(self._peers.dead)
+
     def peer_unreachable(self, _node_id: int) -> None:
         """Wake the controller after a probe has found a node's process gone."""
         self._wake.set()
@@ -220,6 +239,11 @@ class QuorumController:
         try:
             if isinstance(request, RegisterBrokerRequest):
                 await self._fence_previous_incarnation(request)
+            elif isinstance(request, ElectLeaders) and request.unclean and self.active:
+                # The caller may have applied entries that this node has not yet.
+                await self._driver.read()
+                compared = await self.compare_logs(request.partitions) if self.compare_logs else ()
+                request = msgspec.structs.replace(request, compared=compared)
             return await self._handle(request)
         except NotLeaderError as error:
             raise NotControllerError(str(error)) from error
@@ -275,6 +299,8 @@ class QuorumController:
         # Only a leader that was just deposed shortens its own lease. Its next heartbeat gets it a full one.
         self._suspects = set()
         self._health.take_over()
+        own = self._pending.brokers.get(self._node_id)
+        self._deaths.take_over(has_restarted=own is not None and own.incarnation != self._incarnation)
         # The previous controller may not have finished the partition changes of these brokers.
         self._unsettled = set(self._metadata.image.brokers)
         self._settling.clear()
@@ -331,23 +357,31 @@ class QuorumController:
             )
 
     async def _fence_dead_brokers(self) -> None:
-        pending = self._pending
-        assert pending is not None
         expired = self._leases.expired(self._now_ms())
         if self._node_id in expired and self.is_only_voter():
             # Its broker runs in this process and knows every change, so it continues to serve (`BrokerLease.holds`).
             expired.remove(self._node_id)
-        for node_id in dict.fromkeys([*expired, *sorted(self._peers.dead)]):
-            broker = pending.brokers.get(node_id)
-            if broker is None or broker.fenced:
-                continue
+        self._deaths.note_expired(self._active_image(), expired)
+        if self._deaths.to_fence(self._active_image(), self._peers.dead, self._leases.unheard):
             await self._settling_applied()
-            if self._leases.watches(node_id) and node_id in expired:
-                # Its heartbeat arrived while another broker was being fenced.
-                continue
-            cause = "its lease expired" if node_id in expired else "its process is gone"
-            await self._fence(broker, cause)
+        # A heartbeat may have arrived meanwhile.
+        image = self._active_image()
+        if not (causes := self._deaths.to_fence(image, self._peers.dead, self._leases.unheard)):
+            return
+        for node_id, cause in causes.items():
+            log.warning("fencing a broker", broker=node_id, cause=cause.value)
+            self.on_fence.run(node_id, cause.value)
             self._leases.forget(node_id)
+        self._unsettled.update(causes)
+        first, *others = causes
+        await self._update_partitions(
+            FenceBroker(
+                node_id=first,
+                broker_epoch=image.brokers[first].broker_epoch,
+                in_use=self.in_use(first),
+                others={node_id: image.brokers[node_id].broker_epoch for node_id in others},
+            )
+        )
 
     async def _replace_degraded_leaders(self) -> None:
         if self._health.must_move_leaders(self._metadata.image):
@@ -357,27 +391,27 @@ class QuorumController:
                 self._wake.set()
 
     async def _fence_previous_incarnation(self, request: RegisterBrokerRequest) -> None:
-        """Fence the previous process of a restarted broker: the new one holds the lock of the data directory, so the
-        old one is dead.
+        """Wait until the previous process of a restarted broker is fenced: the new one holds the lock of the data
+        directory, so the old one is dead.
         """
-        old = self._pending.brokers.get(request.node_id) if self._pending is not None else None
+        old = self._active_image().brokers.get(request.node_id)
         if old is None or old.incarnation == request.incarnation:
             return
         if is_older_copy(old, request):
             log.warning("a broker runs on an older copy of its data directory: it must catch up", broker=old.node_id)
-        if not old.fenced and NIL_ID != old.directory_id == request.directory_id:
-            await self._fence(old, "it was restarted")
+        while NIL_ID != old.directory_id == request.directory_id and self._is_unfenced(old):
+            self._deaths.note_restart(old)
+            self._wake.set()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PROPOSALS_WAIT_S):
+                    await self._metadata.applied(self._metadata.image.offset + 1)
         # No partition may rely on the previous process's data any longer.
         while old.node_id in self._unsettled:
             await self._update_partitions(SettleBroker(node_id=old.node_id))
 
-    async def _fence(self, broker: BrokerRegistration, cause: str) -> None:
-        log.warning("fencing a broker", broker=broker.node_id, cause=cause)
-        self.on_fence.run(broker.node_id, cause)
-        self._unsettled.add(broker.node_id)
-        await self._update_partitions(
-            FenceBroker(node_id=broker.node_id, broker_epoch=broker.broker_epoch, in_use=self.in_use(broker.node_id))
-        )
+    def _is_unfenced(self, incarnation: BrokerRegistration) -> bool:
+        broker = self._active_image().brokers.get(incarnation.node_id)
+        return broker is not None and broker.broker_epoch == incarnation.broker_epoch and not broker.fenced
 
     async def _update_partitions(self, request: FenceBroker | SettleBroker) -> None:
         """Begin or continue the partition changes after a broker was fenced or unfenced. The last entries may still be
@@ -405,6 +439,8 @@ class QuorumController:
         if isinstance(request, BrokerHeartbeat):
             stops = request.asks_to_stop or request.wants_shutdown
             self._leases.touch(request.node_id, self._now_ms(), request.metadata_offset, stops=stops)
+            if self._deaths.note_heartbeat(request.node_id):
+                self._wake.set()
             if self._health.record_heartbeat(request, pending, self._leases.stopping):
                 self._wake.set()
             if request.is_intact:
@@ -414,6 +450,9 @@ class QuorumController:
                 self._wake.set()
             reply = self._with_clocks_and_disks(request, result.reply)
             result = msgspec.structs.replace(result, reply=reply)
+        elif isinstance(request, RegisterBrokerRequest):
+            # Elections wait for it from now on.
+            self._leases.touch(request.node_id, self._now_ms())
         elif isinstance(request, AlterPartition) and result.records and any(isr.log_lost for isr in request.proposals):
             self._presence.note_damage(request.node_id)
         if not result.records:
@@ -443,15 +482,20 @@ class QuorumController:
         inputs = self._request_inputs(request)
         return inputs, inputs.decide()
 
-    def _request_inputs(self, request: Request) -> _RequestInputs:
+    def _active_image(self) -> MetadataImage:
+        """Return the pending image. Raises NotControllerError."""
         if self._pending is None:
             raise NotControllerError(f"node {self._node_id} is not the active controller")
+        return self._pending
+
+    def _request_inputs(self, request: Request) -> _RequestInputs:
+        image = self._active_image()
         return _RequestInputs(
             controller=self._controller,
-            image=self._pending,
+            image=image,
             request=request,
             offset=self._next_offset,
-            brokers_applied=self._leases.lowest_offset(self._pending),
+            brokers_applied=self._leases.lowest_offset(image),
             voters=self._voters(),
             stop=self._stop_facts(request),
             health=self._health.health,

@@ -80,7 +80,10 @@ class RaftStore:
         snapshot = SnapshotFile(disk, f"{folder}/{names[-1]}") if names else None
         config = LogConfig(segment_bytes=segment_bytes, retention_ms=-1, max_message_bytes=1 << 30)
         if any(name.endswith(".log") for name in disk.list(folder)):
-            log = await disk.work(lambda: PartitionLog.open(disk, folder, config, clean=False, now_ms=wall_ms))
+            synced = synced_end.read_offset(disk, folder)
+            log = await disk.work(
+                lambda: PartitionLog.open(disk, folder, config, clean=False, now_ms=wall_ms, synced_offset=synced)
+            )
         elif hard_state.term:
             # The log is durable before the first term is. A voter without it could elect a leader that lacks entries.
             raise LogDamagedError(
@@ -105,7 +108,7 @@ class RaftStore:
             )
 
     def _require_synced_entries(self) -> None:
-        end, synced = self._log.log_end_offset, self._synced_end.read_offset()
+        end, synced = self._log.log_end_offset, synced_end.read_offset(self._disk, self._folder)
         if end < synced:
             raise LogDamagedError(
                 f"{self._log.segments[-1].path} ends at entry {end - 1}, but entry {synced - 1} had been synced. "

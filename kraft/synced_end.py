@@ -24,12 +24,6 @@ class SyncedEnd:
         self._disk = disk
         self._file = disk.open(f"{folder}/{FILE_NAME}", create=True)
 
-    def read_offset(self) -> int:
-        """Return the highest recorded offset, 0 if there is none."""
-        content = self._file.read(0, BYTES_MAX)
-        records = _RECORD.iter_unpack(content[: len(content) - len(content) % _RECORD.size])
-        return max((offset for offset, crc in records if crc == _checksum(offset)), default=0)
-
     def record_offset(self, offset: int) -> None:
         """Note that everything before `offset` is durable. On a full disk, the bound stays lower."""
         try:
@@ -48,6 +42,14 @@ class SyncedEnd:
     def close(self) -> None:
         """Close the file."""
         self._file.close()
+
+
+def read_offset(disk: Disk, folder: str) -> int:
+    """Return the highest recorded offset, 0 if there is none. Raises OSError."""
+    path = f"{folder}/{FILE_NAME}"
+    content = disk.read_file(path)[:BYTES_MAX] if disk.exists(path) else b""
+    records = _RECORD.iter_unpack(content[: len(content) - len(content) % _RECORD.size])
+    return max((offset for offset, crc in records if crc == _checksum(offset)), default=0)
 
 
 def _checksum(offset: int) -> int:

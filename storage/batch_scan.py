@@ -11,6 +11,8 @@ SEEK_BYTES = 8 * 1024
 OFFSET_LEAP_MAX = 2**40
 """A batch found after damage is accepted only if its offset is at most this far ahead."""
 MAGIC_AT = 16
+SECTOR_BYTES = 512
+"""A disk stores at least so many aligned bytes together."""
 
 
 def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int) -> tuple[int, int] | None:
@@ -57,6 +59,16 @@ def valid_batch_from(file: DiskFile, position: int, stop: int, *, first_offset: 
             at = window.find(MAGIC, at + 1)
         origin += SCAN_BYTES
     return None
+
+
+def has_blank_sector(file: DiskFile, position: int, stop: int) -> bool:
+    """Return whether one sector has only zeros within [position, stop), as if it was never written. Raises OSError."""
+    for origin in range(position - position % SECTOR_BYTES, stop, SCAN_BYTES):
+        window = bytes(file.read(origin, min(SCAN_BYTES, stop - origin)))
+        for at in range(0, len(window), SECTOR_BYTES):
+            if not window[max(at, position - origin) : at + SECTOR_BYTES].strip(b"\0"):
+                return True
+    return False
 
 
 def _is_batch(file: DiskFile, window: bytes, begin: int, origin: int, stop: int, min_offset: int) -> bool:

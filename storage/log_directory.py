@@ -3,7 +3,7 @@
     .lock                         held while a process uses the folder
     .reserve                      space for deleting records on a full disk (disk_reserve.py)
     node.meta                     node id, cluster id, and how the node was configured
-    .clean-shutdown               the last process closed every log; removed before anything is loaded
+    .clean-shutdown               the last process closed every log (clean_stop.py); removed before anything is loaded
     <topic name>-<partition>/     a log; `partition.meta` holds the topic's UUID, which is its identity (KAFKA-12257)
     <...>.<uuid>-<...>-delete/    a deleted log whose files are being removed
     <...>.<uuid>-<...>-stray/     a log that the metadata no longer contain, or truncated records (stray_logs.py)
@@ -14,7 +14,7 @@ A log that can't be read stays unchanged and is listed in `failed`: nothing is d
 
 import asyncio
 import re
-from collections.abc import AsyncIterable, Callable, Sequence
+from collections.abc import AsyncIterable, Callable, Mapping, Sequence
 from functools import partial
 from itertools import count
 from typing import NamedTuple
@@ -24,7 +24,8 @@ import msgspec
 from ottla.common import formats
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
-from ottla.storage import checkpoint
+from ottla.storage import checkpoint, clean_stop
+from ottla.storage.clean_stop import CleanStop
 from ottla.storage.disk import Disk, DiskFile, DiskLock
 from ottla.storage.disk_reserve import with_reserve
 from ottla.storage.errors import DataDirectoryError, LogOfflineError, UnreadableFileError
@@ -34,7 +35,6 @@ from ottla.storage.segment_files import SegmentFiles
 
 LOCK_FILE = ".lock"
 META_FILE = "node.meta"
-CLEAN_FILE = ".clean-shutdown"
 IDENTITY_FILE = "partition.meta"
 UNNAMED_FILE = f"{IDENTITY_FILE}.new"
 METADATA_FOLDER = "__cluster_metadata-0"
@@ -81,11 +81,13 @@ class LogKey(NamedTuple):
 class LogDirectory:
     """The partition logs of a node. Call `open`, then `load`, and `close` at the end."""
 
-    def __init__(self, disk: Disk, lock: DiskLock, meta: NodeMeta, *, was_clean: bool) -> None:
+    def __init__(self, disk: Disk, lock: DiskLock, meta: NodeMeta, last_stop: CleanStop | None) -> None:
         """Use `open` instead."""
         self.disk = disk
         self.meta = meta
-        self.was_clean = was_clean
+        self.was_clean = last_stop is not None
+        self.clean_stop = last_stop or clean_stop.UNKNOWN
+        """How the last process has left the logs. After `load`, it lists only those that still ended there."""
         self.logs: dict[LogKey, PartitionLog] = {}
         self.identities: dict[LogKey, LogIdentity] = {}
         self.failed: dict[str, OttlaError] = {}
@@ -121,17 +123,17 @@ class LogDirectory:
                     f"the data directory belongs to cluster {meta.cluster_id}, but cluster.id is {cluster_id}; check "
                     "cluster.id and log.dir"
                 )
-            was_clean = disk.exists(CLEAN_FILE)
+            last_stop = clean_stop.read(disk) if disk.exists(clean_stop.FILE) else None
             # Remove it durably before anything is loaded: a crash while loading is not a clean shutdown
             # (KAFKA-10471).
-            await disk.remove(CLEAN_FILE)
+            await disk.remove(clean_stop.FILE)
         except OSError as error:
             lock.release_lock()
             raise DataDirectoryError(f"the data directory is not writable: {error}") from error
         except BaseException:
             lock.release_lock()
             raise
-        return cls(disk, lock, meta, was_clean=was_clean)
+        return cls(disk, lock, meta, last_stop)
 
     async def set_cluster_id(self, cluster_id: str) -> None:
         """Record the cluster's id once it is known. Raises DataDirectoryError if the folder belongs to another cluster,
@@ -146,9 +148,16 @@ class LogDirectory:
             await checkpoint.write(self.disk, META_FILE, msgspec.json.encode(meta), META_VERSION)
             self.meta = meta
 
-    async def load(self, config_for: Callable[[LogIdentity], LogConfig], *, now_ms: int) -> None:
+    async def load(
+        self,
+        config_for: Callable[[LogIdentity], LogConfig],
+        *,
+        now_ms: int,
+        high_watermarks: Mapping[tuple[str, int], int] | None = None,
+    ) -> None:
         """Open every log in the folder, and sync what the last process left unsynced.
 
+        `high_watermarks` are the stored ones, by topic id and partition: the records before them had been synced.
         Logs that can't be opened are listed in `failed`. Raises LogOfflineError when that sync fails, and
         UnknownFormatError: such a log is not damaged, and must not be replaced.
         """
@@ -161,7 +170,8 @@ class LogDirectory:
                 if not _LOG_FOLDER.fullmatch(folder) or folder == METADATA_FOLDER:
                     continue
                 if identity := self.identity_of(folder):
-                    await self._open_log(folder, identity, config_for(identity), now_ms)
+                    synced_offset = (high_watermarks or {}).get((identity.topic_id, identity.partition), 0)
+                    await self._open_log(folder, identity, config_for(identity), now_ms, synced_offset)
                 elif SegmentFiles(self.disk, folder).were_used():
                     raise UnreadableFileError(f"{folder}/{IDENTITY_FILE} was removed by another program")
             except formats.UnknownFormatError as error:
@@ -169,6 +179,11 @@ class LogDirectory:
             except OttlaError as error:
                 self.failed[folder] = error
         await self._flush(list(self.logs.values()))
+        unchanged = self._log_ends().items() & self.clean_stop.ends.items()
+        self.clean_stop = self.clean_stop._replace(ends=dict(unchanged))
+
+    def _log_ends(self) -> dict[tuple[str, int], int]:
+        return {key: log.log_end_offset for key, log in self.logs.items()}
 
     def identity_of(self, folder: str) -> LogIdentity | None:
         """Return the identity of the log in a folder; None if it is not a log, or one whose creation was interrupted
@@ -185,23 +200,33 @@ class LogDirectory:
                 raise UnreadableFileError(f"{path} is damaged: {error}") from error
         return None
 
-    async def _open_log(self, folder: str, identity: LogIdentity, config: LogConfig, now_ms: int) -> PartitionLog:
+    async def _open_log(
+        self, folder: str, identity: LogIdentity, config: LogConfig, now_ms: int, synced_offset: int
+    ) -> PartitionLog:
         key = LogKey(identity.topic_id, identity.partition)
         if key in self.logs:
             raise DataDirectoryError(
                 f"{folder} and {self.logs[key].folder} both hold partition {identity.partition} of topic "
                 f"{identity.topic_id}"
             )
-        log = await self._opened(folder, config, now_ms, repairable=True)
+        log = await self._opened(folder, config, now_ms, repairable=True, synced_offset=synced_offset)
         self.logs[key] = log
         self.identities[key] = identity
         return log
 
-    async def _opened(self, folder: str, config: LogConfig, now_ms: int, *, repairable: bool = False) -> PartitionLog:
+    async def _opened(
+        self, folder: str, config: LogConfig, now_ms: int, *, repairable: bool = False, synced_offset: int = 0
+    ) -> PartitionLog:
         """Open a log in a thread, because after a crash everything since the last checkpoint is read."""
         return await self.disk.work(
             lambda: PartitionLog.open(
-                self.disk, folder, config, clean=self.was_clean, now_ms=now_ms, repairable=repairable
+                self.disk,
+                folder,
+                config,
+                clean=self.was_clean,
+                now_ms=now_ms,
+                repairable=repairable,
+                synced_offset=synced_offset,
             )
         )
 
@@ -405,9 +430,9 @@ class LogDirectory:
                     self.failed[folder] = LogOfflineError(f"{folder} can't be removed: {error}")
                 self._removals.pop(folder, None)
 
-    async def close(self, *, clean: bool = True) -> None:
+    async def close(self, *, clean: bool = True, broker_epoch: int = -1) -> None:
         """Close every log and, if all succeeded, mark the shutdown as clean, so that the next start needs no
-        recovery.
+        recovery. `broker_epoch` is that of this process.
         """
         try:
             slots = asyncio.Semaphore(MAX_CONCURRENT_CLOSES)
@@ -416,7 +441,7 @@ class LogDirectory:
                     group.create_task(self._close_log(log, clean, slots)) for log in [*self.logs.values(), *self._extra]
                 ]
             if clean and all(task.result() for task in closing):
-                await self.disk.write_atomic(CLEAN_FILE, b"")
+                await clean_stop.write(self.disk, CleanStop(broker_epoch, self._log_ends()))
         except OSError as error:
             raise DataDirectoryError(f"the clean shutdown could not be recorded: {error}") from error
         finally:

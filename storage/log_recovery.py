@@ -1,9 +1,14 @@
 """Opens a partition log: determines its segments, its end, and the state of its producers and leader epochs.
 
-A torn tail is truncated: bytes after the last complete batch and past the recovery point, without a valid batch after
-them. No record in it was acknowledged. Any other fault is damage. A log that is not *repairable*, such as the metadata
-log, is then refused and left unchanged. A repairable one opens with its intact batches: damage between them becomes a
-damaged range, and damage after the last one a lost end.
+A power cut leaves two kinds of faults in the bytes that were not synced, and so not acknowledged:
+
+- A *torn tail*: bytes after the last complete batch, without a valid batch after them. They are truncated.
+- A *hole*: the disk has stored a later page but not an earlier one, which reads as zeros. The log ends before the hole.
+  The bytes from there on are set aside, because a disk that has lost synced bytes can look the same.
+
+Both lie past the recovery point, and a hole also past the offset that the caller knows to be synced. Any other fault is
+damage. A log that is not *repairable*, such as the metadata log, is then refused and left unchanged. A repairable one
+opens with its intact batches: damage between them becomes a damaged range, and damage after the last one a lost end.
 """
 
 from collections.abc import Sequence
@@ -13,7 +18,7 @@ from typing import NamedTuple
 import msgspec
 
 from ottla.storage import append_times, log_checkpoint
-from ottla.storage.batch_scan import valid_batch_from
+from ottla.storage.batch_scan import has_blank_sector, valid_batch_from
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import LogDamagedError, LogOfflineError, SegmentDamagedError, UnreadableFileError
 from ottla.storage.indexes import index_files
@@ -48,6 +53,8 @@ class _Recovery(msgspec.Struct):
     config: LogConfig
     now_ms: int
     repairable: bool
+    synced_offset: int
+    """The caller knows that the records before it were synced, although the checkpoint may not."""
     saved: LogCheckpoint | None = None
     has_lost_checkpoint: bool = False
     recovery_point: int = 0
@@ -71,6 +78,12 @@ class _Recovery(msgspec.Struct):
         incomplete_from = None if self.saved is None else self.saved.incomplete_from
         is_known = offset < self.recovery_point and (incomplete_from is None or offset < incomplete_from)
         return self.epochs.epoch_at(offset) if is_known else UNDEFINED_EPOCH
+
+    def is_unsynced_hole(self, segment: Segment, damaged: DamagedRange) -> bool:
+        """Return whether a power cut explains damaged bytes. Raises OSError."""
+        synced_offset = max(self.recovery_point, self.synced_offset)
+        is_unsynced = damaged.start_offset >= synced_offset and damaged.reason != UNREADABLE
+        return is_unsynced and has_blank_sector(segment.file, damaged.position, damaged.stop)
 
     def report(self, damage: str) -> None:
         """Note damage for the operator. Raises LogDamagedError unless the log is repairable."""
@@ -110,9 +123,11 @@ def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_
     return RecoveredLog(state)
 
 
-def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int, repairable: bool) -> RecoveredLog:
+def recover(
+    disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int, repairable: bool, synced_offset: int
+) -> RecoveredLog:
     """Open the log in `folder`. Raises LogDamagedError, UnreadableFileError, LogOfflineError, OSError."""
-    run = _Recovery(SegmentFiles(disk, folder), config, now_ms, repairable)
+    run = _Recovery(SegmentFiles(disk, folder), config, now_ms, repairable, synced_offset)
     live, log_start = _find_segments(run)
     run.files.lost_end.load()
     segments = _open_segments(run, live, clean=clean)
@@ -256,6 +271,9 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
     if following is not None and segment.end_offset > end:
         # The log was truncated here.
         tail = _rescan(run, segment, end)
+    if not is_closed and segment.damage and run.is_unsynced_hole(segment, segment.damage[0]):
+        tail = segment.damage[0]
+        _rescan(run, segment, tail.start_offset)
     _report_damage(run, segment)
     if indexes is not None and following is not None and indexes.end_offset >= end:
         segment.last_append_ms = indexes.last_append_ms
@@ -289,7 +307,10 @@ def _report_damage(run: _Recovery, segment: Segment) -> None:
 
 
 def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> None:
-    """Truncate a torn tail, or note that the log's end is lost. `tail` is the damage after the last intact batch."""
+    """Truncate a torn tail, end the log before a hole, or note that its end is lost.
+
+    `tail` is the damage after the segment's end.
+    """
     end, size, saved = segment.end_offset, segment.file.size, run.saved
     where = f"{segment.path} ends at offset {end}"
     if tail is not None:
@@ -306,6 +327,11 @@ def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> 
     elif valid_batch_from(segment.file, tail.position, size, first_offset=segment.base_offset, next_offset=end) is None:
         run.notes.append(f"{where}; {size - segment.size} bytes of a torn write were truncated")
         segment.file.truncate(segment.size)
+        return
+    elif run.is_unsynced_hole(segment, tail):
+        run.notes.append(f"{where}; this was never written, and {size - segment.size} unsynced bytes were set aside")
+        run.files.lost_end.record_unsynced(end, run.sequence, segment.file, segment.size)
+        run.dropped = True
         return
     else:
         run.report(f"{where}; a valid batch follows, so it is not a torn tail")

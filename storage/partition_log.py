@@ -25,6 +25,7 @@ from ottla.storage.log_lookup import TimestampedOffset
 from ottla.storage.log_recovery import RecoveredLog, begin, recover
 from ottla.storage.log_repair import LogRepair
 from ottla.storage.log_truncation import TruncationPlan
+from ottla.storage.lost_end import LostEnd
 from ottla.storage.producers.producer_state import BatchMetadata, ProducerEntry, ProducerStates
 from ottla.storage.segment import Segment
 
@@ -53,16 +54,29 @@ class PartitionLog:
 
     @classmethod
     def open(
-        cls, disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int, repairable: bool = False
+        cls,
+        disk: Disk,
+        folder: str,
+        config: LogConfig,
+        *,
+        clean: bool,
+        now_ms: int,
+        repairable: bool = False,
+        synced_offset: int = 0,
     ) -> "PartitionLog":
         """Open the log in `folder`. `clean` says that the last process closed it; `now_ms` is wall-clock time.
 
         A `repairable` log opens although it is damaged, because other replicas can repair it. After an unclean start,
-        the bytes past the last checkpoint count as not durable until the next flush. Raises LogDamagedError,
-        UnreadableFileError, and LogOfflineError for an I/O error.
+        the bytes past the last checkpoint count as not durable until the next flush. A hole before `synced_offset` is
+        damage, not the result of a power cut. Raises LogDamagedError, UnreadableFileError, and LogOfflineError for
+        an I/O error.
         """
         try:
-            return cls(recover(disk, folder, config, clean=clean, now_ms=now_ms, repairable=repairable))
+            return cls(
+                recover(
+                    disk, folder, config, clean=clean, now_ms=now_ms, repairable=repairable, synced_offset=synced_offset
+                )
+            )
         except OSError as error:
             disk_full = shortage(f"open {folder}", error)
             raise disk_full or LogOfflineError(f"{folder} cannot be opened: {error}") from error
@@ -126,6 +140,11 @@ class PartitionLog:
         This survives restarts, until the log has reached that offset again, is truncated, or `forget_lost_end`.
         """
         return self._state.files.lost_end.offset > 0
+
+    @property
+    def end_files(self) -> LostEnd:
+        """The bytes that a start has cut off the log's end."""
+        return self._state.files.lost_end
 
     def forget_lost_end(self) -> None:
         """Note that the lost end no longer matters. Raises DiskFullError, LogOfflineError."""

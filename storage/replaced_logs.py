@@ -8,6 +8,7 @@ import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
+from sys import maxsize
 from typing import NamedTuple
 from uuid import UUID
 
@@ -94,9 +95,9 @@ class ReplacedLogs:
     async def _open(self, old: ReplacedLog, reserve_bytes: int) -> None:
         disk = self._directory.disk
         if old not in self._opened:
-            self._opened[old] = await disk.work(
-                partial(PartitionLog.open, disk, old.folder, LogConfig(), clean=False, now_ms=0, repairable=True)
-            )
+            # A hole counts as damage, because the batches after it may be the last intact copies.
+            open_log = partial(PartitionLog.open, clean=False, now_ms=0, repairable=True, synced_offset=maxsize)
+            self._opened[old] = await disk.work(partial(open_log, disk, old.folder, LogConfig()))
         if not self._opened[old].repair.is_checked:
             await self._opened[old].repair.check_segments(reserve_bytes)
 

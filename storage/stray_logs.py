@@ -7,6 +7,7 @@ They are closed and not written to. They stay until an operator deletes them.
 import asyncio
 from collections.abc import AsyncIterator
 from functools import partial
+from sys import maxsize
 from typing import NamedTuple
 
 from ottla.errors import ErrorCode, OttlaError
@@ -16,6 +17,7 @@ from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
 from ottla.storage.errors import DiskFullError, LogChangedError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import STRAY_SUFFIX, TRUNCATED_SUFFIX, LogDirectory, LogIdentity, LogKey
+from ottla.storage.lost_end import LostEnd
 from ottla.storage.partition_log import PartitionLog
 
 READ_BYTES = 1 << 20
@@ -92,7 +94,9 @@ class StrayLogs:
             await log.close(clean=False)
 
     async def _opened(self, folder: str) -> PartitionLog:
-        return await self._disk.work(lambda: PartitionLog.open(self._disk, folder, LogConfig(), clean=False, now_ms=0))
+        return await self._disk.work(
+            partial(PartitionLog.open, self._disk, folder, LogConfig(), clean=False, now_ms=0, synced_offset=maxsize)
+        )
 
     async def add(self, topic_id: str, partition: int) -> StrayLog | None:
         """Turn a log that is in use into a stray log. Returns None if there is no such log. Raises LogOfflineError."""
@@ -140,6 +144,22 @@ class StrayLogs:
             async with self._lock:
                 (await self._all_logs())[folder] = stray
             return stray
+
+    async def keep_unsynced(self, identity: LogIdentity, files: LostEnd, name: str) -> StrayLog:
+        """Copy the intact batches after a hole into a stray log, durably. `name` is one of `files.unsynced`.
+
+        Raises DiskFullError, LogOfflineError.
+        """
+
+        async def batches() -> AsyncIterator[memoryview]:
+            for batch in files.unsynced_batches(name):
+                yield batch
+                await asyncio.sleep(0)
+
+        async with self._copy_lock:
+            folder = await self._directory.create_stray(identity, files.unsynced[name], batches())
+            await self.add_folder(folder)
+            return (await self._all_logs())[folder]
 
     def _require_room(self, log: PartitionLog, offset: int, end_offset: int, reserve_bytes: int) -> int:
         """Return the size of the batches at these offsets. Raises DiskFullError, LogDamagedError, LogOfflineError."""

@@ -1,32 +1,56 @@
-"""Watches partitions without a leader, on the active controller: it logs what they wait for, and collects the ends of
-their logs for an election (`kraft/metadata/log_comparison`).
+"""Gets leaders for the partitions that have none, by comparing the logs of their replicas.
+
+The rules are in `kraft/metadata/log_comparison`. This module has their I/O, on both sides of one request:
+
+    controller                                       each live replica
+    GetLogEnds(metadata offset, partitions)   ->     waits until it has applied that metadata
+                                              <-     LogEnds(broker epoch, logs)
+    RecoverPartitions, or an operator's ElectLeaders
+
+The active controller repeats this twice a second for a partition that waits, and logs what it waits for. Nothing is
+kept from one round to the next except the time at which the wait began.
+
+An answer must still be true when its log is elected. So a node answers only when it knows that the partition has no
+leader, and thus copies nothing more. It reports only durable records, and no log that it is about to delete. The
+controller drops a comparison if the partition or one of the processes has changed meanwhile.
 """
 
 import asyncio
 import logging
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from uuid import UUID
 
 from msgspec import Struct
 
 from ottla.cluster.errors import UnknownLeaderEpochError
+from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import TrafficClass
-from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.log_comparison import Comparison, LeaderlessPartition, leaderless_partitions
+from ottla.kraft.metadata.leader_election import Outcome
+from ottla.kraft.metadata.log_comparison import (
+    LeaderlessPartition,
+    Logs,
+    Wait,
+    choose_winner,
+    find_wait,
+    leaderless_partitions,
+    readable_logs,
+)
 from ottla.kraft.metadata.replies import LeadersElected
-from ottla.kraft.metadata.requests import ComparedLogs, LogEnd, RecoverPartitions
+from ottla.kraft.metadata.requests import ComparedLogs, LogEnd, RecoverPartitions, ReplicaLog
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
-from ottla.storage.log_directory import LogDirectory
-from ottla.storage.partition_log import PartitionLog
+from ottla.storage.log_directory import LogDirectory, LogKey
 
 log = get_logger("controller")
 
@@ -34,6 +58,16 @@ MIN_PAUSE_S = 0.02
 """The shortest time between two searches for such partitions: each one visits all partitions."""
 MAX_PAUSE_S = 0.5
 """The longest time between two searches while a partition has no leader. One that gets it sooner is not logged."""
+ANSWER_S = 1.0
+"""How long a node may take to answer. One that is later counts as silent in this round."""
+EPOCH_ENDS_MAX = 16
+"""A log reports the ends of so many earlier leader epochs. It cannot show that it contains a log that ends before."""
+
+_ELECTION_EVENTS = {
+    Outcome.CLEAN: (logging.INFO, "the logs of restarted replicas were compared, the most complete one leads"),
+    Outcome.UNCONFIRMED: (logging.WARNING, "a restarted replica leads, but no second eligible log has confirmed it"),
+    Outcome.UNCLEAN: (logging.WARNING, "unclean election: the most complete log of the running replicas leads"),
+}
 
 
 class GetLogEnds(Struct, frozen=True):
@@ -44,25 +78,33 @@ class GetLogEnds(Struct, frozen=True):
 
 
 class LogEnds(Struct, frozen=True):
-    """The ends of logs in the order of the request; None for a log that is missing or cannot be read."""
+    """A node's logs in the order of the request; None for a log that is missing or cannot be read."""
 
     broker_epoch: int
     ends: Sequence[LogEnd | None]
-    damaged: Sequence[int] = ()
-    """The indexes in `ends` of the logs with known damage."""
+    """Release 0.1.0 sends and reads only these."""
+    logs: Sequence[ReplicaLog | None] = ()
+
+    def log_at(self, index: int) -> ReplicaLog | None:
+        """Return the log of the partition that has this index in the request."""
+        if self.logs:
+            return self.logs[index]
+        return None if (end := self.ends[index]) is None else ReplicaLog(end)
 
 
 GET_LOG_ENDS: RpcMethod[GetLogEnds, LogEnds] = RpcMethod("LogEnds", GetLogEnds, LogEnds, TrafficClass.CONTROL)
 """Sent to the replicas of a partition without a leader."""
 
+_Comparisons = list[tuple[LeaderlessPartition, ComparedLogs]]
 
-class _Wait(Struct):
+
+class _WaitState(Struct):
     """The wait of one partition for a leader. Times are those of the event loop."""
 
     since_s: float
     candidate_since_s: float | None = None
-    """Since when an eligible replica has been waiting for another one."""
-    logged: tuple[str, tuple[int, ...]] | None = None
+    """Since when a replica could have been elected, had the others not been awaited."""
+    logged: Wait | None = None
 
 
 class LeaderlessWatch:
@@ -74,6 +116,7 @@ class LeaderlessWatch:
         metadata: MetadataCache,
         rpc: PeerRpc,
         directory: LogDirectory,
+        follower: MetadataFollower,
         incarnation: Incarnation,
         static: Mapping[str, str],
     ) -> None:
@@ -81,30 +124,47 @@ class LeaderlessWatch:
         self._metadata = metadata
         self._brokers = rpc.register(GET_LOG_ENDS, self)
         self._directory = directory
+        self._follower = follower
         self._incarnation = incarnation
         self._static = static
         self._lines = RateLimitedLogger(log)
-        self._waits: dict[tuple[UUID, int], _Wait] = {}
+        self._waits: dict[tuple[UUID, int], _WaitState] = {}
         self._changed = asyncio.Event()
         metadata.on_change.add(lambda _old, _new: self._changed.set())
 
+    # The replica's side.
+
     async def handle_rpc(self, request: GetLogEnds) -> LogEnds:
-        """Return the ends of this node's logs. Raises UnknownLeaderEpochError while its metadata is older than the
-        caller's: it may still copy records from the last leader.
-        """
+        """Describe this node's logs. Raises UnknownLeaderEpochError while its metadata is older than the caller's."""
         try:
             async with asyncio.timeout(MAX_PAUSE_S):
                 await self._metadata.applied(request.metadata_offset)
         except TimeoutError:
             message = f"node {self._incarnation.node_id} has older metadata than the controller"
             raise UnknownLeaderEpochError(message) from None
-        logs = [self._directory.get(str(topic_id), number) for topic_id, number in request.partitions]
-        damaged = [
-            index
-            for index, opened in enumerate(logs)
-            if opened is not None and (opened.is_damaged or opened.has_lost_checkpoint)
-        ]
-        return LogEnds(self._incarnation.broker_epoch, [_log_end(opened) for opened in logs], damaged)
+        logs = [self._describe_log(TopicIdPartition(*partition)) for partition in request.partitions]
+        ends = [None if described is None else described.end for described in logs]
+        return LogEnds(self._incarnation.broker_epoch, ends, logs)
+
+    def _describe_log(self, identity: TopicIdPartition) -> ReplicaLog | None:
+        key = LogKey(str(identity.topic_id), identity.partition)
+        opened = self._directory.logs.get(key)
+        if opened is None or opened.offline is not None or self._follower.is_log_obsolete(identity):
+            return None
+        start, end = opened.local_start_offset, max(opened.flushed_offset, opened.local_start_offset)
+        # An epoch in which this node led without keeping a record says nothing about its log.
+        last_epoch = opened.latest_epoch if 0 < end == start else opened.epoch_at(end - 1)
+        epochs = [entry for entry in opened.leader_epochs()[-EPOCH_ENDS_MAX - 1 :] if entry[1] < end]
+        clean_stop = self._directory.clean_stop
+        return ReplicaLog(
+            LogEnd(last_epoch, end),
+            start,
+            epoch_ends=tuple(LogEnd(epoch, next_start) for (epoch, _), (_, next_start) in pairwise(epochs)),
+            is_damaged=opened.is_damaged or opened.has_lost_checkpoint,
+            clean_stop_epoch=clean_stop.broker_epoch if key in clean_stop.ends else -1,
+        )
+
+    # The controller's side.
 
     async def watch_leaderless(self) -> None:
         """Elect leaders for partitions that have none, until cancelled."""
@@ -114,84 +174,60 @@ class LeaderlessWatch:
                     await self._changed.wait()
             await asyncio.sleep(MIN_PAUSE_S)
             self._changed.clear()
-            image, now_s = self._metadata.image, asyncio.get_running_loop().time()
-            leaderless = leaderless_partitions(image, self._static) if self._controller.elected else []
-            keys = [(partition.topic_id, partition.number) for partition in leaderless]
-            self._waits = {key: self._waits.get(key) or _Wait(now_s) for key in keys}
-            wait_ms = broker_value(config_layers(image, static=self._static), "eligible.leader.wait.ms")
-            ready = [partition for partition in leaderless if self._may_elect(partition, partition.live, wait_ms)]
-            for first in range(0, len(ready), MAX_PARTITIONS_PER_STEP):
-                try:
-                    await self._elect(image, ready[first : first + MAX_PARTITIONS_PER_STEP], wait_ms)
-                except OttlaError as error:
-                    self._lines.write(logging.INFO, "an election is postponed", reason=str(error))
-
-    def _may_elect(self, partition: LeaderlessPartition, present: Collection[int], wait_ms: int) -> bool:
-        """Return whether one of the `present` candidates may be elected now. If not, log what is missing."""
-        wait, now_s = self._waits[partition.topic_id, partition.number], asyncio.get_running_loop().time()
-        absent = tuple(replica for replica in partition.candidates if replica not in present)
-        if not partition.live:
-            wait.candidate_since_s = None
-        elif wait.candidate_since_s is None:
-            wait.candidate_since_s = now_s
-        if partition.has_enough(present):
-            return True
-        if partition.comparison is Comparison.NONE:
-            self._log_wait(partition, "for an operator's unclean election: all replicas may lack records", ())
-        elif partition.comparison is Comparison.ALL:
-            self._log_wait(partition, "for all of these nodes, to elect the most complete log", absent)
-        elif not present or wait.candidate_since_s is None:
-            self._log_wait(partition, "for one of these nodes, which have all records", absent)
-        elif (now_s - wait.candidate_since_s) * 1000 < wait_ms:
-            what = f"up to {wait_ms / 1000:g} s for one of these nodes, to compare its log with a restarted replica's"
-            self._log_wait(partition, what, absent)
-        else:
-            return True
-        return False
-
-    async def _elect(self, image: MetadataImage, partitions: Sequence[LeaderlessPartition], wait_ms: int) -> None:
-        """Elect leaders for the partitions of which enough candidates answer. Raises the errors of `submit`."""
-        live = {replica for partition in partitions for replica in partition.live}
-        replies = await self._get_log_ends(image, partitions, live)
-        compared = {}
-        for index, partition in enumerate(partitions):
-            present = [replica for replica in partition.live if replica in replies]
-            if not self._may_elect(partition, present, wait_ms):
-                continue
-            is_unclean = partition.comparison is Comparison.ALL or not partition.has_enough(present)
-            logs = _compared_logs(partition, index, {node: replies[node] for node in present}, is_unclean=is_unclean)
-            if not logs.logs:
-                self._log_wait(partition, "for a readable log on one of these nodes", partition.candidates)
-            compared[partition.topic, partition.number] = partition, logs
-        epochs = {node_id: reply.broker_epoch for node_id, reply in replies.items()}
-        answer = await self._controller.submit(
-            RecoverPartitions(broker_epochs=epochs, partitions=tuple(logs for _, logs in compared.values()))
-        )
-        assert isinstance(answer.reply, LeadersElected), answer.reply
-        for elected in answer.reply.partitions:
-            self._log_election(*compared[elected.topic, elected.partition], elected.leader)
+            try:
+                await self._elect_all(self._metadata.image)
+            except OttlaError as error:
+                self._lines.write(logging.INFO, "an election is postponed", reason=str(error))
 
     async def compare_logs(self, names: Collection[tuple[str, int]]) -> tuple[ComparedLogs, ...]:
-        """Return the logs of the live replicas for an operator's unclean election; without names, for all partitions.
-
-        It leaves out a partition that has a leader, or a live replica that does not answer.
-        """
-        image, wanted, compared = self._metadata.image, set(names), []
-        live = {node_id for node_id, broker in image.brokers.items() if broker.eligible}
-        leaderless = [
+        """Ask for the logs of the partitions without a leader, for an operator's election; without names, of all."""
+        image, wanted = self._metadata.image, set(names)
+        partitions = [
             partition
             for partition in leaderless_partitions(image, self._static)
             if not wanted or (partition.topic, partition.number) in wanted
         ]
-        for first in range(0, len(leaderless), MAX_PARTITIONS_PER_STEP):
-            partitions = leaderless[first : first + MAX_PARTITIONS_PER_STEP]
-            replies = await self._get_log_ends(image, partitions, live)
-            for index, partition in enumerate(partitions):
-                replicas = live.intersection(partition.registration.replicas)
-                if replicas <= replies.keys():
-                    logs = {replica: replies[replica] for replica in sorted(replicas)}
-                    compared.append(_compared_logs(partition, index, logs, is_unclean=True))
-        return tuple(compared)
+        return tuple([compared async for batch in self._ask_replicas(image, partitions) for _, compared in batch])
+
+    async def _elect_all(self, image: MetadataImage) -> None:
+        """Elect the leaders that need not wait any longer. Raises the errors of `QuorumController.submit`."""
+        now_s = asyncio.get_running_loop().time()
+        leaderless = leaderless_partitions(image, self._static) if self._controller.elected else []
+        keys = [(partition.topic_id, partition.number) for partition in leaderless]
+        self._waits = {key: self._waits.get(key) or _WaitState(now_s) for key in keys}
+        wait_ms = broker_value(config_layers(image, static=self._static), "eligible.leader.wait.ms")
+        live, candidates = _live_brokers(image), []
+        for partition in leaderless:
+            if partition.has_candidate(live.intersection(partition.replicas)):
+                candidates.append(partition)
+            else:
+                self._must_wait(partition, {}, (), wait_ms)
+        async for batch in self._ask_replicas(image, candidates):
+            ready = {
+                (partition.topic, partition.number): (partition, compared)
+                for partition, compared in batch
+                if not self._must_wait(partition, compared.logs, compared.silent, wait_ms)
+            }
+            if ready:
+                request = RecoverPartitions(partitions=tuple(compared for _, compared in ready.values()))
+                reply = (await self._controller.submit(request)).reply
+                assert isinstance(reply, LeadersElected), reply
+                for elected in reply.partitions:
+                    self._log_election(*ready[elected.topic, elected.partition])
+
+    async def _ask_replicas(
+        self, image: MetadataImage, partitions: Sequence[LeaderlessPartition]
+    ) -> AsyncIterator[_Comparisons]:
+        """Yield the answers of the live replicas, for as many partitions at a time as one log entry changes."""
+        responsive = _live_brokers(image)
+        for first in range(0, len(partitions), MAX_PARTITIONS_PER_STEP):
+            batch = partitions[first : first + MAX_PARTITIONS_PER_STEP]
+            asked = responsive.intersection(replica for partition in batch for replica in partition.replicas)
+            replies = await self._get_log_ends(image, batch, asked)
+            # A silent node costs one timeout, not one for each batch.
+            responsive -= asked - replies.keys()
+            running = _live_brokers(image) | self._controller.running_brokers()
+            yield [(partition, _compared(partition, index, replies, running)) for index, partition in enumerate(batch)]
 
     async def _get_log_ends(
         self, image: MetadataImage, partitions: Sequence[LeaderlessPartition], nodes: Collection[int]
@@ -200,48 +236,48 @@ class LeaderlessWatch:
         request = GetLogEnds(image.offset, [(partition.topic_id, partition.number) for partition in partitions])
         async with asyncio.TaskGroup() as tasks:
             calls = {
-                node_id: tasks.create_task(self._brokers.call_or_none(node_id, request, ATTEMPT_S))
+                node_id: tasks.create_task(self._brokers.call_or_none(node_id, request, ANSWER_S))
                 for node_id in sorted(nodes)
             }
         return {node_id: reply for node_id, task in calls.items() if (reply := task.result()) is not None}
 
-    def _log_election(self, partition: LeaderlessPartition, compared: ComparedLogs, leader: int) -> None:
-        if not compared.is_unclean:
-            level, event = logging.INFO, "the logs of restarted replicas were compared, the most complete one leads"
-        elif partition.comparison is Comparison.ALL:
-            level, event = logging.WARNING, "unclean recovery: all replicas may lack records, the most complete leads"
-        else:
-            level, event = logging.WARNING, "unclean election: no other eligible replica has returned in time"
-        ends = {node_id: tuple(end) for node_id, end in compared.logs.items()}
-        self._lines.write(level, event, partition=partition.name, leader=leader, epoch_and_end_by_node=ends)
+    def _must_wait(self, partition: LeaderlessPartition, logs: Logs, silent: Collection[int], wait_ms: int) -> bool:
+        """Return whether a partition gets no leader from these answers yet. Logs the reason whenever it changes."""
+        state, now_s = self._waits[partition.topic_id, partition.number], asyncio.get_running_loop().time()
+        if not partition.has_candidate(readable_logs(logs)):
+            state.candidate_since_s = None
+        elif state.candidate_since_s is None:
+            state.candidate_since_s = now_s
+        waited_s = 0 if state.candidate_since_s is None else now_s - state.candidate_since_s
+        wait = find_wait(partition, logs, silent, waited_s * 1000, wait_ms)
+        if wait is not None and wait != state.logged and now_s - state.since_s >= MAX_PAUSE_S:
+            state.logged = wait
+            event = f"no leader: waiting for {wait.awaited.value}"
+            self._lines.write(logging.WARNING, event, partition=partition.name, nodes=list(wait.nodes))
+        return wait is not None
 
-    def _log_wait(self, partition: LeaderlessPartition, what: str, nodes: tuple[int, ...]) -> None:
-        """Log what a partition waits for, whenever that changes."""
-        wait = self._waits[partition.topic_id, partition.number]
-        if wait.logged != (what, nodes) and asyncio.get_running_loop().time() - wait.since_s >= MAX_PAUSE_S:
-            wait.logged = what, nodes
-            event = f"no leader: waiting {what}"
-            self._lines.write(logging.WARNING, event, partition=partition.name, nodes=list(nodes))
+    def _log_election(self, partition: LeaderlessPartition, compared: ComparedLogs) -> None:
+        winner = choose_winner(partition.registration, compared.logs)
+        assert winner is not None, compared
+        level, event = _ELECTION_EVENTS[winner.outcome]
+        ends = {node_id: tuple(described.end) for node_id, described in readable_logs(compared.logs).items()}
+        self._lines.write(level, event, partition=partition.name, leader=winner.leader, epoch_and_end_by_node=ends)
 
 
-def _compared_logs(
-    partition: LeaderlessPartition, index: int, replies: Mapping[int, LogEnds], *, is_unclean: bool
+def _live_brokers(image: MetadataImage) -> set[int]:
+    return {node_id for node_id, broker in image.brokers.items() if broker.eligible}
+
+
+def _compared(
+    partition: LeaderlessPartition, index: int, replies: Mapping[int, LogEnds], running: Collection[int]
 ) -> ComparedLogs:
-    """Return the readable logs of the partition that has this index in the replies."""
+    """Return the answers about the partition that has this index in the request."""
+    answered = [replica for replica in partition.replicas if replica in replies]
     return ComparedLogs(
         partition.topic_id,
         partition.number,
         partition.registration.partition_epoch,
-        {replica: end for replica, reply in replies.items() if (end := reply.ends[index])},
-        frozenset(replica for replica, reply in replies.items() if index in reply.damaged),
-        is_unclean,
+        logs={replica: replies[replica].log_at(index) for replica in answered},
+        broker_epochs={replica: replies[replica].broker_epoch for replica in answered},
+        silent=tuple(replica for replica in partition.replicas if replica in running and replica not in replies),
     )
-
-
-def _log_end(opened: PartitionLog | None) -> LogEnd | None:
-    if opened is None or opened.offline is not None:
-        return None
-    end = opened.log_end_offset
-    # An epoch in which this node led without keeping a record says nothing about its log.
-    is_emptied = 0 < end == opened.local_start_offset
-    return LogEnd(opened.latest_epoch if is_emptied else opened.epoch_at(end - 1), end)

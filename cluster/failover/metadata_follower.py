@@ -218,7 +218,7 @@ class MetadataFollower:
             return False
         return self._replicas.adopt(identity, topic, self._log_config(topic))
 
-    def _must_wait(self, identity: TopicIdPartition) -> bool:
+    def is_log_obsolete(self, identity: TopicIdPartition) -> bool:
         """Return whether a replica's log is about to be deleted or replaced."""
         return identity in self._leaving or identity in self._suspended
 
@@ -274,7 +274,7 @@ class MetadataFollower:
             identity: registration
             for identity in missing
             if identity in self._missing
-            and not self._must_wait(identity)
+            and not self.is_log_obsolete(identity)
             and (registration := self._image.partition(*identity))
             and registration.leader == self._node_id
         }
@@ -291,7 +291,7 @@ class MetadataFollower:
         await self._replicas.prepare(
             (identity, pending.topic, self._log_config(pending.topic))
             for identity in missing
-            if (pending := self._missing.get(identity)) and not self._must_wait(identity)
+            if (pending := self._missing.get(identity)) and not self.is_log_obsolete(identity)
         )
         if not await saved:
             return []
@@ -299,7 +299,7 @@ class MetadataFollower:
         for identity in missing:
             # The metadata may have changed: use the role in the newest image, unless the log must be deleted first.
             registration = self._image.partition(*identity)
-            if self._must_wait(identity) or identity not in self._replicas.partitions or not registration:
+            if self.is_log_obsolete(identity) or identity not in self._replicas.partitions or not registration:
                 continue
             pending = self._missing.pop(identity)
             replica = LocalReplica(identity, pending.topic, registration)

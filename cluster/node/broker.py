@@ -216,12 +216,10 @@ class Broker:
             clock=self.clock,
             disk=environment.disk,
             commits=environment.counters.commits,
+            incarnation=self.incarnation.id,
         )
         self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level)
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
-        self.leaderless = LeaderlessWatch(
-            self.controller, self.metadata, self.rpc, self.directory, self.incarnation, config.static
-        )
 
     def _make_membership(self, store: RaftStore, address: str) -> None:
         """Create the parts that make this node a member of its quorum."""
@@ -276,6 +274,15 @@ class Broker:
         )
         self.incarnation.lost_logs = self.replicas.find_lost_logs()
         self.follower = MetadataFollower(self.node_id, self.replicas, self.config.static, self.clock)
+        self.leaderless = LeaderlessWatch(
+            self.controller,
+            self.metadata,
+            self.rpc,
+            self.directory,
+            self.follower,
+            self.incarnation,
+            self.config.static,
+        )
         self.log_replacement = LogReplacement(
             self.follower, self.replicas, self.metadata, self.controller_client, self.incarnation
         )
@@ -331,7 +338,6 @@ class Broker:
             self.quotas,
             authorizer=self.authorizer,
         )
-        self.admin.compare_logs = self.leaderless.compare_logs
         self.acls = AclService(self.admin, self.authorizer)
         self.users = ScramUserService(self.admin, self.authorizer)
         self.groups = GroupService(
@@ -456,6 +462,7 @@ class Broker:
         self.links.on_death.add(self.controller.peer_unreachable)
         self.links.on_change.add(self.leader_liveness.wake_waiters)
         self.controller.in_use = self.replicas.in_use
+        self.controller.compare_logs = self.leaderless.compare_logs
         self.metadata.on_change.add(self.recently_fenced.metadata_changed)
         self.metadata.on_change.add(self.follower.metadata_changed)
         self.metadata.on_change.add(self.leader_liveness.metadata_changed)

@@ -67,7 +67,8 @@ class Lifecycle:
         await broker.environment.network.close()
         await broker.replicas.save_high_watermarks()
         # After a crash, the start has dated the last records by a clock that may be wrong: the next one does it again.
-        await broker.directory.close(clean=broker.directory.was_clean or broker.clock.is_compared)
+        is_clean = broker.directory.was_clean or broker.clock.is_compared
+        await broker.directory.close(clean=is_clean, broker_epoch=broker.incarnation.broker_epoch)
 
     def stop(self) -> None:
         """Request a controlled shutdown: leaderships move first."""

@@ -1,11 +1,15 @@
 """Opens what a node keeps on its disk, before its parts are created."""
 
+from contextlib import suppress
+
 from ottla.cluster.membership import directory_id
 from ottla.cluster.node.environment import BrokerEnvironment
+from ottla.cluster.replication import high_watermarks
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.node_log import get_logger
 from ottla.kraft import recovery
 from ottla.kraft.store import RaftStore
+from ottla.storage.errors import UnreadableFileError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory
 
@@ -25,7 +29,11 @@ async def open_storage(
     data_directory_id = await directory_id.read_or_create_id(disk, environment.rng)
     identity = directory_id.DirectoryIdentity(data_directory_id, await directory_id.count_start(disk))
     wall_ms = environment.wall_clock.shown_ms()
-    await directory.load(lambda _: LogConfig(), now_ms=wall_ms)
+    committed: high_watermarks.HighWatermarks = {}
+    # The replicas read the file again, and report its damage.
+    with suppress(UnreadableFileError):
+        committed = high_watermarks.read(disk)
+    await directory.load(lambda _: LogConfig(), now_ms=wall_ms, high_watermarks=committed)
     for folder, error in directory.failed.items():
         log.error("log cannot be opened", folder=folder, error=str(error))
     for opened in directory.logs.values():

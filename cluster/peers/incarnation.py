@@ -39,7 +39,7 @@ class Incarnation:
         self._folder_id = folder_id
         self._starts = starts
         self._metadata = metadata
-        self._id = UUID(int=rng.getrandbits(128), version=4)
+        self.id = UUID(int=rng.getrandbits(128), version=4)
 
     @property
     def cluster_id(self) -> str:
@@ -63,7 +63,7 @@ class Incarnation:
         return (
             self.metadata_level >= records.HOSTS_LEVEL
             and broker is not None
-            and broker.incarnation == self._id
+            and broker.incarnation == self.id
             and broker.host != self._config.broker_host
         )
 
@@ -72,7 +72,7 @@ class Incarnation:
         return RegisterBrokerRequest(
             node_id=self.node_id,
             cluster_id=self._directory.meta.cluster_id or self._config.cluster_id,
-            incarnation=self._id,
+            incarnation=self.id,
             listeners={
                 name: records.BrokerEndpoint(endpoint.host, endpoint.port)
                 for name, endpoint in self._advertised.items()
@@ -86,4 +86,5 @@ class Incarnation:
             version=VERSION,
             host=self._config.broker_host,
             lost_logs=self.lost_logs,
+            unreadable_logs=tuple(self._directory.failed),
         )

@@ -54,14 +54,15 @@ class StoredHighWatermarks:
         return self._stored.get((str(identity.topic_id), identity.partition), 0)
 
     def find_lost_logs(self) -> tuple[LostLog, ...]:
-        """Return the logs that lack committed records at their end, or cannot be opened. Call this at the start."""
+        """Return the logs that lack committed records at their end, or are not open. Call this at the start."""
         lost, lines = [], RateLimitedLogger(log)
         without_end: HighWatermarks = {key: 0 for key, opened in self._directory.logs.items() if opened.lost_end}
         for (topic_id, number), committed in {**without_end, **self._stored}.items():
             opened = self._directory.get(topic_id, number)
             if opened is None and committed:
-                # The topic may also have been deleted just before the stop. The controller knows.
-                lost.append(LostLog(UUID(topic_id), number, is_empty=not self._directory.failed))
+                # The topic may also have been deleted just before the stop, or the log may be unreadable. The
+                # controller knows which folder it has.
+                lost.append(LostLog(UUID(topic_id), number, is_empty=True))
             elif opened is not None and (opened.log_end_offset < committed or opened.lost_end):
                 lost.append(LostLog(UUID(topic_id), number))
                 lines.write(
@@ -90,8 +91,9 @@ class StoredHighWatermarks:
     async def save_high_watermarks(self) -> None:
         """Store the current high watermarks. An error is logged."""
         async with self._saving:
-            # The evidence of a loss must stay until the registration has reported it.
-            is_reported = self._incarnation.broker_epoch >= 0
+            # The evidence of a loss must stay until the registration has reported it. A log that cannot be opened may
+            # show its loss only at a later start.
+            is_reported = self._incarnation.broker_epoch >= 0 and not self._directory.failed
             current = {
                 key: offset for key, offset in self._stored.items() if not is_reported or key in self._directory.logs
             }

@@ -113,6 +113,7 @@ class ReplicaManager:
             tasks.create_task(self.group_commit.run_syncs())
             tasks.create_task(self._proposals.send_proposals())
             tasks.create_task(self._review_isrs())
+            tasks.create_task(self.truncations.resolve_holes())
             tasks.create_task(self._high_watermarks.run_checkpoints())
 
     async def serve_follower(self, stream: PeerStream) -> None:
@@ -433,6 +434,8 @@ class ReplicaManager:
         if partition is None or partition.offline is not None:
             return None
         partition.unclean_epoch = registration.unclean_epoch
+        if registration.leader >= 0:
+            self.truncations.leader_elected(partition, registration)
         # After a loss of metadata, the log may really have later epochs.
         if not partition.unconfirmed_end:
             partition.log.reject_epochs_after(registration.leader_epoch)

@@ -1,17 +1,23 @@
 """Sets records aside as a stray log before a follower truncates them, if they may have been acknowledged.
 
 After an ordinary failover the new leader has all acknowledged records, so followers truncate without a copy
-(decision 0025).
+(decision 0025). The same rule applies to the records after a hole, which a start has cut off (`storage/log_recovery`).
 """
 
+import asyncio
 import logging
 
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition
 from ottla.common.node_log import get_logger
-from ottla.storage.stray_logs import StrayLogs
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.image import PartitionRegistration
+from ottla.storage.log_directory import LogIdentity
+from ottla.storage.stray_logs import StrayLog, StrayLogs
 
 log = get_logger("replicas")
+
+RETRY_S = 10.0
 
 
 class TruncationGuard:
@@ -22,6 +28,9 @@ class TruncationGuard:
         self._stray_logs = stray_logs
         self._reserve_bytes = reserve_bytes
         self._lines = RateLimitedLogger(log)
+        self._holes: dict[Partition, bool] = {}
+        """The replicas that have a leader again after a hole, and whether the records after it must be kept."""
+        self._has_holes = asyncio.Event()
 
     async def before_truncation(self, partition: Partition, offset: int) -> None:
         """Return once the records from `offset` on may be truncated.
@@ -34,16 +43,52 @@ class TruncationGuard:
         topic_id, number = partition.identity
         stray = await self._stray_logs.copy_tail(str(topic_id), number, offset, self._reserve_bytes)
         if stray is not None:
-            self._lines.write(
-                logging.WARNING,
-                "stray log kept: the leader lacks these records, which may have been acknowledged",
-                partition=partition.name,
-                from_offset=stray.start_offset,
-                records=stray.end_offset - stray.start_offset,
-                folder=stray.folder,
-                reason=reason,
-                to_restore_it=f"ottla stray-logs restore {partition.topic} --append",
-            )
+            self._log_stray(partition, stray, reason)
+
+    def leader_elected(self, partition: Partition, registration: PartitionRegistration) -> None:
+        """Decide about the records after the holes of a replica, now that its partition has a leader."""
+        if (holes := partition.log.end_files.unsynced) and partition not in self._holes:
+            is_unconfirmed = registration.unclean_epoch > max(partition.log.epoch_at(min(holes.values()) - 1), 0)
+            self._holes[partition] = is_unconfirmed or len(registration.replicas) == 1
+            self._has_holes.set()
+
+    async def resolve_holes(self) -> None:
+        """Carry out the decisions of `leader_elected`, until cancelled."""
+        while await self._has_holes.wait():
+            self._has_holes.clear()
+            for partition, must_keep in list(self._holes.items()):
+                try:
+                    await self._resolve_holes_of(partition, must_keep=must_keep)
+                    del self._holes[partition]
+                except (OttlaError, OSError) as error:
+                    event = "the records after a hole cannot be kept as a stray log yet"
+                    self._lines.write(logging.WARNING, event, partition=partition.name, error=str(error))
+                    await asyncio.sleep(RETRY_S)
+                    self._has_holes.set()
+
+    async def _resolve_holes_of(self, partition: Partition, *, must_keep: bool) -> None:
+        files, (topic_id, number) = partition.log.end_files, partition.identity
+        # The log is offline if it has failed, or was removed.
+        while files.unsynced and partition.log.offline is None:
+            name = next(iter(files.unsynced))
+            if must_keep:
+                stray = await self._stray_logs.keep_unsynced(
+                    LogIdentity(partition.topic, str(topic_id), number), files, name
+                )
+                self._log_stray(partition, stray, "they follow a hole in the log, and no other log was compared")
+            files.forget_unsynced(name)
+
+    def _log_stray(self, partition: Partition, stray: StrayLog, reason: str) -> None:
+        self._lines.write(
+            logging.WARNING,
+            "stray log kept: the leader lacks these records, which may have been acknowledged",
+            partition=partition.name,
+            from_offset=stray.start_offset,
+            records=stray.end_offset - stray.start_offset,
+            folder=stray.folder,
+            reason=reason,
+            to_restore_it=f"ottla stray-logs restore {partition.topic} --append",
+        )
 
 
 def _reason_to_keep(partition: Partition, offset: int) -> str:
@@ -51,7 +96,7 @@ def _reason_to_keep(partition: Partition, offset: int) -> str:
     if offset >= partition.log.log_end_offset:
         return ""
     if partition.unclean_epoch > max(partition.log.epoch_at(offset), 0):
-        return "they were written before an unclean election or a recovery of the quorum"
+        return "they were written before an unclean or unconfirmed election, or a recovery of the quorum"
     if offset < partition.unconfirmed_end:
         return "they were written before metadata was lost"
     if offset < partition.high_watermark:

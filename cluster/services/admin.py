@@ -2,9 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
-
-from msgspec.structs import replace
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
@@ -35,12 +33,10 @@ from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import (
     AllocateProducerIds,
     AlterConfigs,
-    ComparedLogs,
     ControllerRequest,
     CreatePartitions,
     CreateTopics,
     DeleteTopics,
-    ElectLeaders,
 )
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.kraft.metadata_cache import Metadata
@@ -73,8 +69,6 @@ class AdminService(MetadataView):
         """Runs for each request that the controller has answered, or with None if its outcome is unknown."""
         self.check_store: Callable[[str], Awaitable[None]] | None = None
         """Raises OttlaError unless the nodes can use the object store with this URL."""
-        self.compare_logs: Callable[[Collection[tuple[str, int]]], Awaitable[tuple[ComparedLogs, ...]]] | None = None
-        """Asks the live replicas of partitions without a leader where their logs end."""
 
     async def change(
         self, caller: Caller, request: ControllerRequest, time_left_s: float | None, *, quota_may_refuse: bool = True
@@ -97,19 +91,12 @@ class AdminService(MetadataView):
         if isinstance(request, AlterConfigs):
             await self._check_backup_settings(caller, request)
         for part in split_request(request):
-            prepared = await self._with_compared_logs(part)
-            replies.append(await self._call_controller(caller, prepared, max(deadline_s - loop.time(), 0)))
+            replies.append(await self._call_controller(caller, part, max(deadline_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.
             await yield_budget.pause()
         reply = merge_replies(request, replies)
         await yield_budget.pause()
         return reply
-
-    async def _with_compared_logs(self, request: ControllerRequest) -> ControllerRequest:
-        """Let an unclean election choose the most complete log: the last replica in sync may have lost records."""
-        if not (isinstance(request, ElectLeaders) and request.unclean and self.compare_logs and await self.catch_up()):
-            return request
-        return replace(request, compared=await self.compare_logs(request.partitions))
 
     async def _check_backup_settings(self, caller: Caller, request: AlterConfigs) -> None:
         changes = [change for change in request.changes if change.resource == CLUSTER]

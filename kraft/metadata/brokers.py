@@ -137,11 +137,16 @@ def _remove_from_elrs(draft: Draft, old: BrokerRegistration, request: RegisterBr
 
 
 def _forget_lost_logs(draft: Draft, request: RegisterBrokerRequest) -> None:
-    """Remove a broker from the ELRs of the partitions whose committed records it knows to have lost."""
-    this_broker = frozenset([request.node_id])
+    """Remove a broker from the ELRs of the partitions whose committed records it knows to have lost.
+
+    A log that cannot be opened stays eligible: its records may be readable at the next start.
+    """
+    this_broker, unreadable = frozenset([request.node_id]), set(request.unreadable_logs)
     for lost in request.lost_logs:
         partition = draft.find_partition(lost.topic_id, lost.partition)
-        if partition is not None and request.node_id in partition.elr:
+        if partition is None or request.node_id not in partition.elr:
+            continue
+        if f"{draft.delta.topic_name(lost.topic_id)}-{lost.partition}" not in unreadable:
             is_emptied = lost.is_empty and len(partition.replicas) > 1
             requested = RequestedReplicas(emptied=this_broker) if is_emptied else RequestedReplicas(lost=this_broker)
             draft.change(lost.topic_id, lost.partition, partition, requested)
@@ -294,11 +299,16 @@ def _change(
 
 
 def fence(draft: Draft, request: FenceBroker) -> ControllerResult:
-    """Fence a dead or silent broker. Does nothing if this incarnation is already fenced, replaced or unregistered."""
-    broker = draft.delta.broker(request.node_id)
-    if broker is None or broker.broker_epoch != request.broker_epoch or broker.fenced:
+    """Fence dead or silent brokers, except incarnations that are already fenced, replaced or unregistered.
+
+    They leave each ISR in one change, so all of them stay eligible if the rest of it is below the min ISR.
+    """
+    for node_id, broker_epoch in {request.node_id: request.broker_epoch, **request.others}.items():
+        broker = draft.delta.broker(node_id)
+        if broker is not None and broker.broker_epoch == broker_epoch and not broker.fenced:
+            draft.emit(_change(broker, fenced=True))
+    if not draft.records:
         return draft.result(LeadersRebalanced(moved=0))
-    draft.emit(_change(broker, fenced=True))
     return draft.result(update_partitions(draft, request.node_id, request.in_use))
 
 

@@ -185,8 +185,8 @@ class TopicConfig(RemoteTopicConfig, frozen=True, kw_only=True, rename=dotted):
     unclean_leader_election_enable: Annotated[
         bool,
         Meta(
-            description="Elect a replica that may lack acknowledged records when no other is alive. This loses data; "
-            "each such election is counted."
+            description="If no eligible replica is alive, elect the running one with the most complete log. This can "
+            "lose acknowledged records; each such election is counted."
         ),
     ] = False
 

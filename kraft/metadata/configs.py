@@ -131,7 +131,7 @@ def _apply_to_partitions(draft: Draft, resource: ConfigResource) -> None:
     """Apply a changed setting to the partitions that it affects.
 
     A smaller min ISR lets the high watermark advance again, which clears ELRs (KIP-966) and may complete a
-    reassignment. Permission for unclean elections affects the partitions that have no leader now.
+    reassignment.
     """
     changed_topic_id = draft.delta.topic_id(resource.name) if resource.name else None
     for topic_id, number, partition in draft.partitions():

@@ -101,7 +101,6 @@ class Draft:
             facts = self._facts[topic_id] = Facts(
                 self.eligible,
                 topic_value(config_layers, "min.insync.replicas"),
-                topic_value(config_layers, "unclean.leader.election.enable"),
                 {node_id: broker.broker_epoch for node_id, broker in self.delta.brokers().items()},
                 degraded=self.health.affected(),
             )

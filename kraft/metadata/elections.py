@@ -17,7 +17,7 @@ from ottla.kraft.metadata.errors import (
 )
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.leader_election import Election
-from ottla.kraft.metadata.log_comparison import most_complete
+from ottla.kraft.metadata.log_comparison import elect_by_logs, readable_logs
 from ottla.kraft.metadata.partition_change import NOBODY, RequestedReplicas, partition_change
 from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import ElectedLeader, LeadersElected, LeadersRebalanced
@@ -59,27 +59,35 @@ def _elect(draft: Draft, topic: str, number: int, compared: _Comparisons, *, unc
     preferred = partition.preferred_leader
     if not _needed(partition, unclean=unclean):
         raise ElectionNotNeededError(f"{label} is already led by {partition.leader}")
-    requested = _unclean(draft, partition, compared.get((topic_id, number))) if unclean else PREFERRED
-    change = draft.change(topic_id, number, partition, requested)
-    leader = partition.leader if change is None or change.leader is None else change.leader
-    if unclean and partition.reassigning:
-        # The new leader may be the last step that the reassignment waited for.
-        draft.change(topic_id, number, draft.known_partition(topic, number)[1])
-    if unclean and leader == NO_LEADER:
-        raise EligibleLeadersNotAvailableError(f"{label}: none of its replicas {list(partition.replicas)} is alive")
-    if not unclean and leader != preferred:
+    if unclean:
+        return _elect_uncleanly(draft, label, partition, compared.get((topic_id, number)))
+    change = draft.change(topic_id, number, partition, PREFERRED)
+    if change is None or change.leader != preferred:
         state = "degraded" if preferred in partition.isr else f"not in the ISR {list(partition.isr)}"
         raise PreferredLeaderNotAvailableError(f"{label}: its preferred leader {preferred} is {state}")
-    return leader
+    return preferred
 
 
-def _unclean(draft: Draft, partition: PartitionRegistration, compared: ComparedLogs | None) -> RequestedReplicas:
-    """Ask for the most complete log, unless the partition has changed since the comparison or that replica is gone."""
-    if compared is not None and compared.logs and compared.partition_epoch == partition.partition_epoch:
-        leader = most_complete(partition, compared)
-        if leader in draft.eligible:
-            return RequestedReplicas(election=Election.UNCLEAN, most_complete=leader)
-    return RequestedReplicas(election=Election.UNCLEAN)
+def _elect_uncleanly(draft: Draft, label: str, partition: PartitionRegistration, compared: ComparedLogs | None) -> int:
+    """Elect the best log of all running replicas. Raises EligibleLeadersNotAvailableError."""
+    live = draft.eligible.intersection(partition.replicas)
+    if not live:
+        reason = f"none of its replicas {list(partition.replicas)} is alive"
+    elif compared is not None and compared.silent:
+        nodes = " and ".join(f"node {node_id}" for node_id in compared.silent)
+        reason = (
+            f"{nodes} may have the most complete log, and runs but has not reported it: try again, or stop {nodes} to "
+            "let the election proceed"
+        )
+    elif compared is None or compared.logs.keys() != live:
+        reason = "its replicas have changed while their logs were compared: try again"
+    elif not readable_logs(compared.logs):
+        reason = f"none of its live replicas {sorted(live)} can open its log; `ottla cluster check` says why"
+    elif (leader := elect_by_logs(draft, compared)) is None:
+        reason = "it has changed while its logs were compared: try again"
+    else:
+        return leader
+    raise EligibleLeadersNotAvailableError(f"{label}: {reason}")
 
 
 def rebalance_leaders(draft: Draft, request: RebalanceLeaders) -> ControllerResult:
@@ -126,7 +134,7 @@ def replace_degraded_leaders(draft: Draft, request: MoveLeadersOff) -> Controlle
 
 def _hand_over(draft: Draft, topic_id: UUID, number: int, partition: PartitionRegistration, successor: int) -> bool:
     """Elect a replica if it is known to have all committed records. The old leader stays in the ISR or the ELR."""
-    facts = structs.replace(draft.facts(topic_id), unclean_allowed=False)
+    facts = draft.facts(topic_id)
     if successor not in partition.isr:
         facts = structs.replace(facts, eligible=(successor,))
     requested = RequestedReplicas(spared=frozenset(partition.replicas) - {successor})

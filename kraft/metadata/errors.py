@@ -168,9 +168,10 @@ class PreferredLeaderNotAvailableError(MetadataError):
 
 
 class EligibleLeadersNotAvailableError(MetadataError):
-    """No eligible replica is alive."""
+    """An unclean election is not possible now: no replica is alive, or the logs could not be compared."""
 
     code = ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
+    retriable = True
 
 
 class NoReassignmentInProgressError(MetadataError):

@@ -14,6 +14,7 @@ While a proposal is in flight, the leader computes its high watermark with the *
 
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.draft import ControllerResult, Draft
+from ottla.kraft.metadata.effective_config import topic_value
 from ottla.kraft.metadata.errors import (
     FencedLeaderEpochError,
     IneligibleReplicaError,
@@ -103,8 +104,10 @@ def _replace_leader(
             lost=frozenset([leader]), spared=frozenset(partition.isr) - {member.node_id for member in proposal.isr}
         ),
     )
-    # Two eligible replicas that have restarted lead after their logs are compared.
-    can_compare = len(draft.eligible.intersection(partition.elr)) > 1
+    # Eligible replicas that have restarted lead after their logs are compared, which must not wait for an absent one.
+    can_compare = len(draft.eligible.intersection(partition.elr)) >= max(1, min(2, len(partition.elr)))
+    if topic_value(draft.config_layers(draft.delta.topic_name(proposal.topic_id)), "unclean.leader.election.enable"):
+        can_compare = bool(draft.eligible.intersection(partition.replicas) - {leader})
     if record is None or record.leader is None or (record.leader == NO_LEADER and not can_compare):
         raise IneligibleReplicaError(
             f"{_partition_label(proposal)}: no other live replica has all acknowledged records, "

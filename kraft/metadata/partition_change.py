@@ -5,7 +5,8 @@ PartitionChangeBuilder; KIP-455, KIP-841, KIP-966):
 
 - The ISR contains eligible brokers only. It may become empty; there is no leader then.
 - While the ISR is smaller than the min ISR, the high watermark does not advance, so the members of the ISR at that
-  moment keep everything below it: these are the ELR. When the ISR is large enough again, the ELR is cleared.
+  moment keep everything below it: these are the ELR. They include all that leave in the change which takes the ISR
+  below the minimum. When the ISR is large enough again, the ELR is cleared.
 - The leader epoch grows when the leader changes or a replica is dropped from the assignment (which fences its
   fetches); the partition epoch grows with each change.
 """
@@ -17,7 +18,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.kraft.metadata.image import PartitionRegistration
-from ottla.kraft.metadata.leader_election import Election, elect
+from ottla.kraft.metadata.leader_election import Election, Outcome, Winner, elect
 from ottla.kraft.metadata.records import PartitionChange
 
 NOBODY: frozenset[int] = frozenset()
@@ -30,8 +31,6 @@ class Facts(Struct, frozen=True):
     """The brokers that may lead and be in an ISR."""
     min_isr: int = 1
     """The topic's `min.insync.replicas`."""
-    unclean_allowed: bool = False
-    """The topic's `unclean.leader.election.enable`."""
     broker_epochs: Mapping[int, int] = {}
     """The epoch of each registered broker, by node id."""
     degraded: frozenset[int] = NOBODY
@@ -52,7 +51,7 @@ class RequestedReplicas(Struct, frozen=True, kw_only=True):
     spared: frozenset[int] = NOBODY
     """Replicas that become leader only if no other in-sync replica can."""
     election: Election = Election.ONLINE
-    most_complete: int | None = None
+    winner: Winner | None = None
     """The replica with the best log, if the logs were compared."""
     ends_epoch: bool = False
     """Begin a new leader epoch even with the same leader, which then forgets how far its followers are."""
@@ -99,9 +98,9 @@ def partition_change(
         election=requested.election,
         spared=requested.spared or facts.degraded - {old.leader},
         restarted=[member for member in old.elr if elr_epochs.get(member) != facts.broker_epochs.get(member)],
-        most_complete=requested.most_complete,
-        unclean_allowed=facts.unclean_allowed,
+        winner=requested.winner,
     )
+    is_unclean = elected.outcome is Outcome.UNCLEAN
     enough = len(elected.isr) >= effective_min_isr(facts.min_isr, len(replicas))
     elr = () if enough else elected.elr
     new: dict[str, Any] = {
@@ -110,7 +109,7 @@ def partition_change(
         "elr": elr,
         "elr_epochs": tuple((member, elr_epochs[member]) for member in elr if member in elr_epochs),
         "last_known_elr": ()
-        if enough or elected.unclean
+        if enough or is_unclean
         else _last_known_elr(old, {*elected.isr, *elr}, replicas, requested.emptied),
         "leader": elected.leader,
         "adding": adding,
@@ -119,9 +118,9 @@ def partition_change(
     dropped = any(replica not in replicas for replica in old.replicas)
     if elected.leader != old.leader or dropped or requested.ends_epoch:
         new["leader_epoch"] = old.leader_epoch + 1
-    if elected.unclean:
+    if elected.outcome is not Outcome.CLEAN:
         new["unclean_epoch"] = old.leader_epoch + 1
-    return _record(topic_id, number, old, new, unclean=elected.unclean)
+    return _record(topic_id, number, old, new, unclean=is_unclean)
 
 
 def _eligible_isr(

@@ -169,8 +169,8 @@ class PartitionRecord(_Record, frozen=True, tag="partition"):
     elr: tuple[int, ...] = ()
     """The replicas outside the ISR that have everything below the high watermark (KIP-966)."""
     last_known_elr: tuple[int, ...] = ()
-    """The replicas to prefer in an unclean election, best first: those that once were in the ELR but may have lost some
-    data; or, if these have lost all of it, other replicas.
+    """The replicas that probably have the most records, best first: those that once were in the ELR but may have lost
+    some; or, if these have lost all, other replicas.
     """
     leader: int = NO_LEADER
     leader_epoch: int = 0
@@ -178,8 +178,8 @@ class PartitionRecord(_Record, frozen=True, tag="partition"):
     adding: tuple[int, ...] = ()
     removing: tuple[int, ...] = ()
     unclean_epoch: int = 0
-    """The leader epoch of the last unclean election or recovery of the quorum, 0 if there was none. The leader may lack
-    acknowledged records of earlier epochs.
+    """The leader epoch of the last unclean or unconfirmed election, or recovery of the quorum; 0 if there was none. The
+    leader may lack acknowledged records of earlier epochs.
     """
     elr_epochs: tuple[tuple[int, int], ...] = ()
     """The node id of each ELR member, and the broker epoch in which it left the ISR. A member with another epoch has

@@ -59,7 +59,9 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
     host: str = ""
     """Its `broker.host`."""
     lost_logs: tuple[LostLog, ...] = ()
-    """The logs that were missing, unreadable or too short when this process started."""
+    """The logs that were missing or too short when this process started."""
+    unreadable_logs: tuple[str, ...] = ()
+    """The logs that could not be opened, as `topic-partition`. The node cannot tell them from missing ones."""
 
 
 class DiscardLogs(_Request, frozen=True, tag="discard_logs"):
@@ -235,28 +237,51 @@ class LogEnd(NamedTuple):
     offset: int
 
 
+class ReplicaLog(Struct, frozen=True, omit_defaults=True):
+    """What a replica reports about its log for an election. Release 0.1.0 reports only the end."""
+
+    end: LogEnd
+    start_offset: int = 0
+    epoch_ends: tuple[LogEnd, ...] = ()
+    """Where the last few leader epochs before that of `end` have ended in this log."""
+    is_damaged: bool = False
+    """The replica knows of damage inside its log."""
+    clean_stop_epoch: int = -1
+    """The broker epoch of the node's previous process, if that stopped cleanly and the log still ended where it did."""
+
+    def contains(self, other: "ReplicaLog") -> bool:
+        """Return whether this log is known to have every record of another one that was not deleted.
+
+        Two logs that have the same offset from the same leader epoch are equal up to it (Raft paper, section 5.3).
+        """
+        return other.end.offset <= self.start_offset or any(
+            epoch == other.end.epoch and offset >= other.end.offset for epoch, offset in (*self.epoch_ends, self.end)
+        )
+
+
 class ComparedLogs(Struct, frozen=True):
-    """The logs of a partition without a leader, by node id, as they were in that partition epoch."""
+    """The answers of a partition's replicas, as they were in a partition epoch without a leader."""
 
     topic_id: UUID
     partition: int
     partition_epoch: int
-    logs: Mapping[int, LogEnd]
-    damaged: frozenset[int] = frozenset()
-    """The replicas that know of damage inside their logs."""
-    is_unclean: bool = True
-    """Whether a replica that was not compared may have more committed records."""
+    logs: Mapping[int, ReplicaLog | None]
+    """By node id; None for a log that is missing or cannot be opened."""
+    broker_epochs: Mapping[int, int]
+    """The processes that have answered, by node id."""
+    silent: tuple[int, ...] = ()
+    """The running replicas that have not answered."""
 
 
 class ElectLeaders(_Request, frozen=True, tag="elect_leaders"):
     """Elects leaders now. Reply: LeadersElected."""
 
     unclean: bool = False
-    """False elects the preferred replica; True elects any live one where no eligible one is alive."""
+    """False elects the preferred replica; True elects the best log of the live replicas where there is no leader."""
     partitions: tuple[tuple[str, int], ...] = ()
     """Topic names and numbers. Empty means all; the reply then has only those that need an election."""
     compared: tuple[ComparedLogs, ...] = ()
-    """For an unclean election, the logs of all live replicas. Without them, the last one that was in sync leads."""
+    """The controller's node fills this in for an unclean election."""
 
 
 class Reassignment(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -302,6 +327,8 @@ class FenceBroker(_Request, frozen=True, tag="fence"):
     broker_epoch: int
     in_use: frozenset[tuple[UUID, int]] = frozenset()
     """Topic id and number of the partitions that get another leader before all others."""
+    others: Mapping[int, int] = {}
+    """Node ids and broker epochs of further brokers to fence in the same log entry. Each needs a SettleBroker."""
 
 
 class SettleBroker(_Request, frozen=True, tag="settle"):
@@ -329,8 +356,6 @@ class MoveLeadersOff(_Request, frozen=True, tag="spare"):
 class RecoverPartitions(_Request, frozen=True, tag="recover_partitions"):
     """Elects the replicas with the most complete logs (KIP-966). Reply: LeadersElected, without skipped partitions."""
 
-    broker_epochs: Mapping[int, int]
-    """The incarnations that have reported their logs, by node id."""
     partitions: tuple[ComparedLogs, ...]
 
 

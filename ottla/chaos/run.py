@@ -189,7 +189,7 @@ class ChaosRun:
         await self._storage.create_topics(replicas, config)
         self.observer.storage_topics = [*self._storage.topics]
         await self._target.admin.create_topic(
-            self._topic, workload.partitions, replicas, config | workload.topic_config
+            self._topic, workload.partitions, min(workload.replicas, replicas), config | workload.topic_config
         )
         self.observer.expects_topic = True
         await self._require_health()

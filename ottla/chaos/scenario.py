@@ -43,6 +43,7 @@ class Workload(_Section, frozen=True):
     """The clients. All use one new topic."""
 
     partitions: Annotated[int, Meta(ge=1, le=100)] = 3
+    replicas: Annotated[int, Meta(ge=2, le=3)] = 3
     rate: Annotated[float, Meta(ge=0.05, le=5000)] = 120
     """Records per second of each producer."""
     producers: Annotated[tuple[ProducerKind, ...], Meta(min_length=1, max_length=20)] = ("grpc", "kafka")

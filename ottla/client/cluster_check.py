@@ -169,6 +169,8 @@ def _remedy(partition: pb.Partition, down: Container[int]) -> str:
     if len(live) == 1 < len(partition.elr):
         others = " or ".join(str(replica) for replica in partition.elr if replica in down)
         return f"node {live[0]} has restarted: waiting up to eligible.leader.wait.ms for node {others}, to compare logs"
+    if live:
+        return f"the controller compares the logs of its replicas, and needs a readable one on node {' or '.join(live)}"
     if complete := [*partition.isr, *partition.elr]:
         return f"waiting for node {' or '.join(map(str, complete))}, which has all records"
     if absent := [str(replica) for replica in partition.replicas if replica in down]:

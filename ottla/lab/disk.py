@@ -1,9 +1,10 @@
 """A disk in memory that loses what a real disk may lose.
 
 Data that is not synced may be gone after `crash`. Of each file, a random prefix of the appends and truncations since
-its last sync survives; the next append is torn (cut short, or its rest is zeros or garbage). Of each directory, a
-random prefix of the names created, renamed and removed since its last sync survives. A failed sync loses its bytes for
-good although they can still be read, as on Linux (Rebello et al., ATC'20).
+its last sync survives; the next append is torn (cut short, or its rest is zeros or garbage). One of the earlier sectors
+may be missing, too, because a disk stores them in any order. Of each directory, a random prefix of the names created,
+renamed and removed since its last sync survives. A failed sync loses its bytes for good although they can still be
+read, as on Linux (Rebello et al., ATC'20).
 """
 
 import asyncio

@@ -3,6 +3,11 @@
 import random
 from collections.abc import Iterator
 
+from ottla.storage.batch_scan import SECTOR_BYTES
+
+HOLE_CHANCE = 0.5
+"""How often a crash loses one unsynced sector of a file although a later one is stored."""
+
 Op = bytes | int
 """A change to a file: the bytes appended, or the size that it was truncated to."""
 
@@ -62,12 +67,17 @@ class FileNode:
         self._settle(len(self.pending))
 
     def crash(self, rng: random.Random) -> None:
-        """Keep what is durable, and a torn prefix of the pending changes."""
-        keep = rng.randint(0, len(self.pending))
+        """Keep what is durable, and a torn prefix of the pending changes, which may have a hole."""
+        keep, synced = rng.randint(0, len(self.pending)), len(self.durable)
         for op in self.pending[:keep]:
             _apply(self.durable, op)
+            synced = min(synced, len(self.durable))
         if keep < len(self.pending):
             self._tear(self.pending[keep], rng)
+        sectors = range(synced - synced % SECTOR_BYTES, len(self.durable) - SECTOR_BYTES, SECTOR_BYTES)
+        if sectors and rng.random() < HOLE_CHANCE:
+            start = rng.choice(sectors)
+            self.doomed.append((max(start, synced), start + SECTOR_BYTES))
         for start, end in self.doomed:
             stop = min(end, len(self.durable))
             if start < stop:

@@ -5,6 +5,7 @@ import random
 from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
+from uuid import UUID
 
 import pytest
 
@@ -51,6 +52,7 @@ async def test_the_previous_controller_is_suspected() -> None:
         SetClock(),
         disk,
         Durations(),
+        UUID(int=1),
     )
     for term, leader_id in enumerate((2, None, 3, 3, None, 1)):
         role = Role.LEADER if leader_id == 1 else Role.FOLLOWER

@@ -4,7 +4,10 @@
    Choose one scenario:
 
      OUTAGE       nodes are fenced and restart. One of them loses its last record, and does not know.
+     ONE_IN_SYNC  the same with min.insync.replicas=1. A record may be lost, but only if no running replica has it.
      KNOWN_LOSS   the same with min.insync.replicas=1, and the node knows of its loss.
+     FIGURE_8     an outage after figure 8 of the Raft paper: a replica that is not eligible has the highest epoch.
+     POWER_CUT    all nodes lose power, and the last one stays off.
      LOWER_MIN    nodes are fenced, and an operator lowers min.insync.replicas.
      CUT_LEADER   the first leader loses its links to both followers, but still reaches the controller.
 
@@ -17,48 +20,57 @@
 #define SIZE(set) (IN(0, set) + IN(1, set) + IN(2, set))
 #define FIRST(set) (IN(0, set) -> 0 : (IN(1, set) -> 1 : (IN(2, set) -> 2 : NONE)))
 
-#ifdef KNOWN_LOSS
+#if defined(KNOWN_LOSS) || defined(ONE_IN_SYNC)
 #define FIRST_MIN_ISR 1
 #else
 #define FIRST_MIN_ISR 2
 #endif
-#if defined(OUTAGE) || defined(KNOWN_LOSS)
+#if defined(OUTAGE) || defined(ONE_IN_SYNC) || defined(KNOWN_LOSS) || defined(FIGURE_8)
 #define RESTARTS
 #endif
 #ifndef CHANGES
 #define CHANGES 3
 #endif
 #ifndef FIRST_ISR
-#ifdef CUT_LEADER
+#if defined(CUT_LEADER) || defined(POWER_CUT)
 #define FIRST_ISR 7
 #else
 #define FIRST_ISR 3
 #endif
 #endif
-#ifdef CUT_LEADER
+#if defined(CUT_LEADER) || defined(POWER_CUT)
 #define MAY_CHANGE true
 #else
 #define MAY_CHANGE (version < CHANGES)
+#endif
+
+#ifdef FIGURE_8
+#define FIRST_EPOCH 3
+#else
+#define FIRST_EPOCH 1
 #endif
 
 /* A replica, with the metadata that it has applied. A record is the leader epoch in which it was written.
    outdated: the followers whose acknowledgement is from an earlier process. */
 typedef Replica {
   byte leader, version, proposed, silent, outdated, epoch_start, high_watermark, end, log[2], acked[3];
-  byte epoch = 1;
+  byte epoch = FIRST_EPOCH;
   byte isr = FIRST_ISR;
   byte min_isr = FIRST_MIN_ISR
 }
 Replica replicas[3];
 
-/* The controller. Sets of nodes are bit masks. restarted: the ELR members that have restarted since they were in sync. */
-byte leader, version, elr, fenced, restarted;
-byte epoch = 1, isr = FIRST_ISR, min_isr = FIRST_MIN_ISR;
+/* The controller. Sets of nodes are bit masks. restarted: the ELR members that have restarted since they were in sync.
+   stopped_cleanly: those of them whose logs are as the process that was in sync has closed them. */
+byte leader, version, elr, fenced, restarted, stopped_cleanly;
+byte epoch = FIRST_EPOCH, isr = FIRST_ISR, min_isr = FIRST_MIN_ISR;
 
 /* The world. */
 byte committed[2];
-bit is_damaged, is_cut;
-hidden byte i, lowest, members, candidates;
+/* How far the scenario's first steps have come. */
+byte prepared;
+bit is_damaged, is_cut, is_off;
+hidden byte i, lowest, members, candidates, best, winner;
 
 #define ME replicas[me]
 #define MY_LEADER replicas[ME.leader]
@@ -101,7 +113,7 @@ inline change_partition(wanted_isr, successors, compared) {
 #ifdef WITHOUT_COMPARISON
      candidates = elr;
 #else
-     candidates = (SIZE(elr) == 1 -> elr : (elr & ~restarted) | compared);
+     candidates = (elr & ~restarted) | compared;
 #endif
 #ifdef WITHOUT_ELIGIBLE_SUCCESSOR
      candidates = 7;
@@ -116,6 +128,7 @@ inline change_partition(wanted_isr, successors, compared) {
   fi;
   elr = (SIZE(isr) >= min_isr -> 0 : elr);
   restarted = restarted & elr;
+  stopped_cleanly = stopped_cleanly & elr;
   version++;
 #ifdef CUT_LEADER
   /* A cluster in which nothing more happens stops writing metadata. */
@@ -133,10 +146,12 @@ inline forget_followers() { ME.acked[0] = 0; ME.acked[1] = 0; ME.acked[2] = 0; M
 #endif
 #ifdef CUT_LEADER
 #define MAY_LEAVE(follower) (ME.acked[follower] < ME.end && !REACHES(me, follower))
+#elif defined(POWER_CUT)
+#define MAY_LEAVE(follower) false
 #else
 #define MAY_LEAVE(follower) true
 #endif
-#define MAY_JOIN(follower) (ME.acked[follower] >= ME.high_watermark && ME.acked[follower] >= ME.epoch_start && !IS_SILENT(follower) && !IN(follower, ME.outdated))
+#define MAY_JOIN(follower) (ME.acked[follower] >= ME.high_watermark && ME.acked[follower] >= ME.epoch_start && !IS_SILENT(follower) && !IN(follower, ME.outdated) && !(is_off && follower == 2))
 #define MAY_PROPOSE(follower) (ME.leader == me && !ME.proposed && (IN(follower, ME.isr) -> MAY_LEAVE(follower) : MAY_JOIN(follower)))
 
 inline propose(follower) {
@@ -147,18 +162,52 @@ inline propose(follower) {
 }
 
 inline restart() {
+  stopped_cleanly = stopped_cleanly & ~ONLY(me);
   restarted = restarted | (elr & ONLY(me));
   forget_followers();
   ME.leader = NONE; ME.epoch = 0; ME.version = 0; ME.proposed = 0; ME.isr = FIRST_ISR; ME.epoch_start = 0; ME.high_watermark = 0;
   for (i : 0 .. 2) {
     replicas[i].outdated = replicas[i].outdated | (replicas[i].acked[me] -> ONLY(me) : 0);
-    replicas[i].proposed = (IN(me, replicas[i].proposed & ~replicas[i].isr) -> 0 : replicas[i].proposed)
+    /* The controller refuses a proposal for the old process, unless it has decided already. */
+    replicas[i].proposed = (replicas[i].version == version && IN(me, replicas[i].proposed & ~replicas[i].isr) -> 0 : replicas[i].proposed)
   }
   skip
 }
 
-#define IS_CANDIDATE(node) IN(node, elr & ~fenced)
-#define WINS_AGAINST(other) (leader == NONE && IS_CANDIDATE(me) && IS_CANDIDATE(other) && LOG_END(me) >= LOG_END(other))
+/* kraft/metadata/log_comparison.py. A replica answers once it knows that the partition has no leader. */
+#define RUNNING (7 & ~fenced)
+#define WITNESSES (elr & RUNNING)
+#define HAS_ANSWERED(node) (!IN(node, RUNNING) || replicas[node].leader == NONE)
+#ifdef WITHOUT_SECOND_WITNESS
+#define IS_CONFIRMED (SIZE(RUNNING) > 1)
+#else
+#define IS_CONFIRMED (SIZE(WITNESSES) > 1 || (WITNESSES & stopped_cleanly))
+#endif
+#define MAY_COMPARE (leader == NONE && WITNESSES && (IS_CONFIRMED || WITNESSES == elr) && HAS_ANSWERED(0) && HAS_ANSWERED(1) && HAS_ANSWERED(2))
+#ifdef WITHOUT_ASKING_ALL
+#define ASKED WITNESSES
+#else
+#define ASKED RUNNING
+#endif
+#ifdef WITHOUT_CONTAINMENT
+#define CONTAINS(node, other) true
+#else
+#define CONTAINS(node, other) (replicas[other].end == 0 || replicas[node].log[replicas[other].end - 1] == replicas[other].log[replicas[other].end - 1])
+#endif
+#define ANY_RUNNING_HAS(offset) ((IN(0, RUNNING) && HAS(0, offset)) || (IN(1, RUNNING) && HAS(1, offset)) || (IN(2, RUNNING) && HAS(2, offset)))
+
+inline compare_logs() {
+  best = FIRST(WITNESSES);
+  for (i : 0 .. 2) { best = (IN(i, WITNESSES) && LOG_END(i) > LOG_END(best) -> i : best) }
+  winner = best;
+  for (i : 0 .. 2) { winner = (IN(i, ASKED) && CONTAINS(i, best) && LOG_END(i) > LOG_END(winner) -> i : winner) }
+#ifdef ONE_IN_SYNC
+  /* The election is not confirmed, so the replicas that are down set such records aside. */
+  for (i : 0 .. 1) { committed[i] = (IS_CONFIRMED || ANY_RUNNING_HAS(i) -> committed[i] : 0) }
+#endif
+  change_partition(isr, 7, ONLY(winner))
+}
+
 #ifdef WITHOUT_ELIGIBLE_SUCCESSOR
 #define MAY_SUCCEED true
 #else
@@ -167,6 +216,11 @@ inline restart() {
 
 active [3] proctype node() {
   byte me = _pid;
+#ifdef FIGURE_8
+  /* Node 2 led epoch 2, and nobody has copied its record. Node 0 leads epoch 3, and has not committed its own yet. */
+  d_step { ME.log[0] = (me == 2 -> 2 : 1); ME.end = 1; ME.epoch_start = (me == 0); prepared++ }
+  prepared == 3;
+#endif
 end:
   do
   /* cluster/failover/metadata_follower.py: the roles first, and then the settings. */
@@ -199,11 +253,12 @@ end:
   :: d_step { MAY_CHANGE && ME.proposed && ME.version == version && !(ME.proposed & fenced) ->
        change_partition(ME.proposed, 7, 0) }
 
-#ifndef CUT_LEADER
+#if !defined(CUT_LEADER) && !defined(POWER_CUT)
+  /* A broker is fenced, alone or in one entry with the rest of the ISR. */
   :: d_step { MAY_CHANGE && IN(me, isr) -> fenced = fenced | ONLY(me); change_partition(isr & ~fenced, 7, 0) }
-  :: d_step { IN(me, fenced) && (leader != NONE || !IN(me, elr) || (IN(me, restarted) && SIZE(elr) > 1)) ->
-       fenced = fenced & ~ONLY(me) }
-  :: d_step { MAY_CHANGE && leader == NONE && IN(me, elr) && (IN(me, fenced) || SIZE(elr) == 1) ->
+  :: d_step { MAY_CHANGE && me == leader -> fenced = fenced | isr; change_partition(0, 7, 0) }
+  :: d_step { IN(me, fenced) && (leader != NONE || !IN(me, elr) || IN(me, restarted)) -> fenced = fenced & ~ONLY(me) }
+  :: d_step { MAY_CHANGE && leader == NONE && IN(me, elr & fenced) ->
        fenced = fenced & ~ONLY(me); change_partition(isr, 7, 0) }
 #endif
 
@@ -216,9 +271,31 @@ end:
        elr = elr & ~ONLY(me); restarted = restarted & elr
 #endif
      }
-  /* kraft/metadata/log_comparison.py: this replica's log is at least as good as that of another eligible one. */
-  :: d_step { MAY_CHANGE && WINS_AGAINST((me + 1) % 3) -> change_partition(isr, 7, ONLY(me)) }
-  :: d_step { MAY_CHANGE && WINS_AGAINST((me + 2) % 3) -> change_partition(isr, 7, ONLY(me)) }
+  /* The previous process has stopped cleanly, and the log ends where it did. */
+#ifdef WITHOUT_PROCESS_CHECK
+  :: d_step { IN(me, fenced & elr) -> restart(); stopped_cleanly = stopped_cleanly | ONLY(me) }
+#else
+  :: d_step { IN(me, fenced & elr & ~restarted) -> restart(); stopped_cleanly = stopped_cleanly | ONLY(me) }
+#endif
+#endif
+
+#if defined(RESTARTS) || defined(POWER_CUT)
+  :: d_step { MAY_CHANGE && me == 0 && MAY_COMPARE -> compare_logs() }
+#endif
+
+#ifdef POWER_CUT
+  :: me == 2 -> is_off = true; break
+  /* kraft/metadata/soft_state/broker_deaths.py */
+#ifdef WITHOUT_JOINT_FENCING
+  :: d_step { is_off && IN(me, isr) && !IN(me, prepared) ->
+       prepared = prepared | ONLY(me); fenced = fenced | ONLY(me); change_partition(isr & ~fenced, 7, 0) }
+  :: d_step { is_off && prepared == 3 -> prepared = 7; fenced = 7; change_partition(0, 7, 0) }
+#else
+  :: d_step { is_off && !prepared -> prepared = 7; fenced = 7; change_partition(0, 7, 0) }
+#endif
+  :: d_step { prepared == 7 && me != 2 && IN(me, fenced) -> restart(); fenced = fenced & ~ONLY(me) }
+  /* Progress: when nothing more can happen, the two others are in sync. */
+  :: timeout -> assert(isr == 3); break
 #endif
 
 #ifdef LOWER_MIN

@@ -26,7 +26,9 @@ def violation(folder: Path, *options: str) -> str:
     return ""
 
 
-@pytest.mark.parametrize("scenario", ["OUTAGE", "KNOWN_LOSS", "LOWER_MIN", "CUT_LEADER"])
+@pytest.mark.parametrize(
+    "scenario", ["OUTAGE", "ONE_IN_SYNC", "KNOWN_LOSS", "FIGURE_8", "POWER_CUT", "LOWER_MIN", "CUT_LEADER"]
+)
 def test_the_rules_hold(scenario: str, tmp_path: Path) -> None:
     assert violation(tmp_path, scenario) == ""
 
@@ -36,6 +38,11 @@ def test_the_rules_hold(scenario: str, tmp_path: Path) -> None:
     [
         ("OUTAGE", "COMPARISON"),
         ("OUTAGE", "MAXIMAL_ISR"),
+        ("OUTAGE", "SECOND_WITNESS"),
+        ("OUTAGE", "PROCESS_CHECK"),
+        ("ONE_IN_SYNC", "ASKING_ALL"),
+        ("FIGURE_8", "CONTAINMENT"),
+        ("POWER_CUT", "JOINT_FENCING"),
         ("KNOWN_LOSS", "LOSS_REPORT"),
         ("LOWER_MIN", "ROLES_FIRST"),
         ("CUT_LEADER", "SILENCE_RULE"),

@@ -1,16 +1,24 @@
-"""After an outage of all nodes, a damaged copy must not win against an intact one."""
+"""After an outage, partitions get leaders without an operator, and a damaged copy never wins against an intact one."""
 
 import asyncio
+import errno
+from collections.abc import Sequence
 
 import pytest
 
+from ottla.client.cluster_check import check_cluster
 from ottla.client.consumer import Consumer
 from ottla.client.records import TopicPartition
 from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.replication import applied_metadata, high_watermarks
 from ottla.cluster.services.offsets import OffsetQuery
+from ottla.cluster.services.produce import PartitionBatches
+from ottla.kraft.metadata.replies import LeadersElected
+from ottla.kraft.metadata.requests import ElectLeaders
+from ottla.lab.disk import SimDisk, SimFile
 from ottla.lab.sim_cluster import until
 from ottla.storage import log_checkpoint
+from ottla.storage.batch_scan import SECTOR_BYTES
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
 from tests.simulation.object_storage.backed_up import LIMIT_S, numbered
 from tests.simulation.one_partition import batch
@@ -31,6 +39,23 @@ async def damage_log(cluster: ReplicatedTopic, node_id: int, damage: str) -> Non
         disk.overwrite(path, data[: len(data) // 2])
     else:
         await disk.remove(f"{TOPIC}-0")
+
+
+def stray_logs(cluster: ReplicatedTopic) -> list[tuple[int, int, int]]:
+    """Return the node, the start and the end of each stray log."""
+    return [
+        (broker.node_id, stray.start_offset, stray.end_offset)
+        for broker in cluster.brokers()
+        for stray in broker.replicas.stray_logs.known
+    ]
+
+
+async def start_without(cluster: ReplicatedTopic, off: int) -> None:
+    """Start all nodes but one. Its machine has no power, so nothing refuses the connections to it."""
+    others = [node_id for node_id in cluster.ids if node_id != off]
+    for node_id in others:
+        cluster.split(node_id, off)
+    await cluster.start(*others)
 
 
 async def stop_with_eligible(cluster: ReplicatedTopic) -> None:
@@ -74,8 +99,10 @@ async def test_a_loss_is_remembered_until_a_controller_has_learnt_of_it() -> Non
 async def test_after_the_wait_the_election_is_unclean_and_truncated_records_are_set_aside() -> None:
     async with replicated_topic((1, 2, 3)) as cluster:
         await cluster.configure({"eligible.leader.wait.ms": "8000"}, topic=None)
-        await cluster.fill(RECORDS)
-        await stop_with_eligible(cluster)
+        await cluster.fill(RECORDS[:10])
+        await cluster.kill(1)
+        await cluster.fill(RECORDS[10:])
+        await cluster.cut_power(2, 3)
         await damage_log(cluster, 2, "last batch")
         await cluster.start(1, 2)
         await asyncio.sleep(7)
@@ -84,9 +111,212 @@ async def test_after_the_wait_the_election_is_unclean_and_truncated_records_are_
         await cluster.start(3)
         await cluster.until_in_sync()
         assert cluster.broker.image.unclean_elections == 1
-        for broker in cluster.brokers():
-            strays = [(stray.start_offset, stray.end_offset) for stray in broker.replicas.stray_logs.known]
-            assert strays == ([] if broker.node_id == 2 else [(18, 20)])
+        assert stray_logs(cluster) == [(3, 18, 20)]
+
+
+@pytest.mark.parametrize("off", [1, 2, 3])
+@pytest.mark.parametrize(
+    ("outage", "min_isr"), [("power cut", "1"), ("power cut", "2"), ("stop together", "2"), ("stop in turn", "2")]
+)
+async def test_two_replicas_elect_a_leader_while_the_third_machine_stays_off(
+    outage: str, min_isr: str, off: int
+) -> None:
+    async with replicated_topic((1, 2, 3), {"min.insync.replicas": min_isr}) as cluster:
+        await cluster.fill(RECORDS)
+        if outage == "power cut":
+            await cluster.cut_power(1, 2, 3)
+        elif outage == "stop together":
+            await asyncio.gather(*(node.leave() for node in cluster.nodes))
+        else:
+            for node in cluster.nodes:
+                await node.leave()
+        await start_without(cluster, off)
+        await until(lambda: len(cluster.registration.isr) == 2 and off not in cluster.registration.isr, 5, "the ISR")
+        assert (await cluster.read(), cluster.registration.unclean_epoch) == (numbered(RECORDS), 0)
+
+
+@pytest.mark.parametrize("change", ["shorter log", "crash before the clean stop"])
+async def test_a_clean_stop_does_not_confirm_a_log_that_has_lost_records(change: str) -> None:
+    async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.node(1).leave()
+        await cluster.fill(RECORDS[:-2])
+        await cluster.replica_on(3).log.checkpoint()
+        disk = cluster.node(3).disk
+        older_files = {path: content for path, content in disk.files().items() if path.startswith(f"{TOPIC}-0/")}
+        await cluster.fill(RECORDS[-2:])
+        await cluster.kill(2)
+        await (cluster.node(3).leave() if change == "shorter log" else cluster.kill(3))
+        await disk.remove(high_watermarks.FILE)
+        for path, content in older_files.items():
+            disk.overwrite(path, content)
+        if change != "shorter log":
+            await cluster.start(1, 3)
+            await cluster.node(3).leave()
+        await cluster.start(1, 3)
+        await asyncio.sleep(10)
+        assert cluster.registration.leader == -1
+        await cluster.start(2)
+        await cluster.until_in_sync()
+        assert await cluster.read() == numbered(RECORDS)
+
+
+async def lose_the_last_batch_of_the_only_eligible_replica(cluster: ReplicatedTopic) -> None:
+    """Both replicas have all records. Node 2 dies first, and node 1 cannot tell its loss from a torn write."""
+    await cluster.fill(RECORDS)
+    await cluster.kill(2)
+    await cluster.until_in_sync(1)
+    await cluster.kill(1)
+    await damage_log(cluster, 1, "last batch")
+
+
+@pytest.mark.parametrize("delay_s", [0, 2])
+async def test_the_only_eligible_replica_gives_way_to_a_log_that_contains_its_own(delay_s: float) -> None:
+    async with replicated_topic((1, 2), {"min.insync.replicas": "1"}) as cluster:
+        await lose_the_last_batch_of_the_only_eligible_replica(cluster)
+        await cluster.start(1)
+        await asyncio.sleep(delay_s)
+        await cluster.start(2)
+        await cluster.until_in_sync()
+        assert (await cluster.read(), cluster.broker.image.unclean_elections) == (numbered(RECORDS), 0)
+
+
+async def test_a_replica_that_was_not_compared_sets_aside_what_it_truncates() -> None:
+    async with replicated_topic((1, 2), {"min.insync.replicas": "1"}) as cluster:
+        await lose_the_last_batch_of_the_only_eligible_replica(cluster)
+        await cluster.start(1)
+        await until(lambda: cluster.registration.leader == 1, 4, "the end of the wait")
+        await cluster.start(2)
+        await cluster.until_in_sync()
+        assert stray_logs(cluster) == [(2, 18, 20)]
+        assert "may have been acknowledged" in (await check_cluster(connect_clients(cluster))).warnings[0]
+
+
+@pytest.mark.parametrize("behind", [1, 2])
+async def test_the_setting_for_unclean_elections_chooses_the_longest_running_log(behind: int) -> None:
+    configs = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
+    async with replicated_topic((3, 1, 2), configs, nodes=5) as cluster:
+        for node_id, records in ((behind, RECORDS[:10]), (3 - behind, RECORDS[10:])):
+            await cluster.fill(records)
+            await cluster.kill(node_id)
+            await until(lambda: len(cluster.registration.isr) == len(cluster.brokers()) - 2, LIMIT_S, "a smaller ISR")
+        await cluster.write("only on node 3")
+        await cluster.kill(3)
+        await cluster.start(1, 2)
+        await until(lambda: cluster.registration.leader in (1, 2), 3, "the election")
+        assert (await cluster.read(), cluster.broker.image.unclean_elections) == (numbered(RECORDS), 1)
+
+
+@pytest.mark.parametrize("obstacle", ["slow controller", "silent replica"])
+async def test_an_operators_election_never_skips_a_running_replica(
+    obstacle: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with replicated_topic((4, 5), {"min.insync.replicas": "1"}, nodes=5) as cluster:
+        await cluster.fill(RECORDS)
+        await cluster.kill(5)
+        await cluster.until_in_sync(4)
+        await asyncio.sleep(high_watermarks.INTERVAL_S + 1)
+        await cluster.kill(4)
+        await damage_log(cluster, 4, "last batch")
+        await cluster.start(4, 5)
+        controller = controller_id(cluster) or 0
+        asked = cluster.node(min({1, 2, 3} - {controller})).broker
+        assert asked is not None
+        if obstacle == "slow controller":
+            cluster.pause(controller)
+            asyncio.get_running_loop().call_later(0.6, cluster.resume, controller)
+        else:
+            silent = cluster.node(5).broker
+            assert silent is not None
+            monkeypatch.setattr(silent.leaderless, "handle_rpc", lambda _: asyncio.Event().wait())
+            reply = await asked.admin.change(ANYBODY, ElectLeaders(unclean=True), None)
+            assert isinstance(reply, LeadersElected)
+            assert (refusal := reply.partitions[0].refusal) is not None
+            assert (refusal.retriable, "stop node 5" in refusal.message) == (True, True)
+            monkeypatch.undo()
+        await asked.admin.change(ANYBODY, ElectLeaders(unclean=True), None)
+        await cluster.until_in_sync()
+        assert await cluster.read() == numbered(RECORDS)
+
+
+async def cut_power_with_holes(cluster: ReplicatedTopic, holes: Sequence[int]) -> None:
+    """Cut all power while five more batches are written. On the nodes `holes`, one of their sectors is not stored."""
+    await cluster.fill(RECORDS)
+    for node in cluster.nodes:
+        node.disk.sync_seconds = (0.05, 0.05)
+    synced = len(cluster.node(1).disk.read_file(cluster.segment_paths(1)[0]))
+    for _ in range(5):
+        cluster.leader(TOPIC).produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"x" * 2000))], -1)
+    await asyncio.sleep(0.04)
+    (path,) = cluster.segment_paths(1)
+    written = cluster.node(1).disk.read_file(path)
+    await cluster.cut_power(*cluster.ids)
+    for node_id in holes:
+        cluster.node(node_id).disk.overwrite(path, written)
+        sector = (synced + 2000) // SECTOR_BYTES + 2
+        cluster.node(node_id).disk.patch(path, sector * SECTOR_BYTES, bytes(SECTOR_BYTES))
+
+
+@pytest.mark.parametrize("holes", [(1,), (2, 3), (1, 2, 3)])
+async def test_holes_in_unsynced_pages_need_no_operator(holes: tuple[int, ...]) -> None:
+    async with replicated_topic((1, 2, 3)) as cluster:
+        await cut_power_with_holes(cluster, holes)
+        await cluster.start(1, 2, 3)
+        await cluster.until_in_sync()
+        await cluster.write("next")
+        assert (await cluster.read()).items() >= numbered(RECORDS).items()
+        finding = await check_cluster(connect_clients(cluster))
+        assert (finding.problems, finding.warnings, cluster.registration.unclean_epoch) == ([], [], 0)
+        assert any(name.endswith(".damaged") for name in cluster.node(holes[0]).disk.list(f"{TOPIC}-0"))
+
+
+async def test_the_records_after_a_hole_become_a_stray_log_if_no_other_log_was_compared() -> None:
+    async with replicated_topic((1,), nodes=1) as cluster:
+        await cut_power_with_holes(cluster, (1,))
+        await cluster.start(1)
+        assert await cluster.write("next") == 21
+        await until(lambda: stray_logs(cluster) == [(1, 21, 25)], LIMIT_S, "the stray log")
+        finding = await check_cluster(connect_clients(cluster))
+        assert (finding.problems, "may have been acknowledged" in finding.warnings[0]) == ([], True)
+        await cluster.node(1).leave()
+        await cluster.start(1)
+        await cluster.write("later")
+        assert len(cluster.folders(1, "-stray")) == 1
+
+
+async def test_a_hole_below_the_stored_high_watermark_is_damage() -> None:
+    async with replicated_topic((1,), nodes=1) as cluster:
+        await cluster.fill(range(100))
+        await cluster.broker.replicas.save_high_watermarks()
+        await cluster.cut_power(1)
+        cluster.node(1).disk.patch(cluster.segment_paths(1)[0], 4 * SECTOR_BYTES, bytes(SECTOR_BYTES))
+        await cluster.start(1)
+        await until(lambda: cluster.registration.leader == 1, LIMIT_S, "the election")
+        assert (cluster.replica_on(1).log.log_end_offset, cluster.replica_on(1).log.is_damaged) == (100, True)
+
+
+@pytest.mark.parametrize(("nodes", "code"), [(1, errno.EACCES), (3, errno.EACCES), (3, errno.EMFILE)])
+async def test_logs_that_cannot_be_opened_for_one_start_need_no_unclean_election(
+    nodes: int, code: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    open_file = SimDisk.open
+
+    def refuse(disk: SimDisk, path: str, *, create: bool = False) -> SimFile:
+        if path.startswith(f"{TOPIC}-0/"):
+            raise OSError(code, "refused", path)
+        return open_file(disk, path, create=create)
+
+    async with replicated_topic(range(1, nodes + 1), nodes=nodes) as cluster:
+        await cluster.fill(RECORDS)
+        await asyncio.gather(*(node.leave() for node in cluster.nodes))
+        with monkeypatch.context() as patch:
+            patch.setattr(SimDisk, "open", refuse)
+            await cluster.start(*cluster.ids)
+            await asyncio.sleep(2 * high_watermarks.INTERVAL_S)
+            assert cluster.registration.leader == -1
+            await asyncio.gather(*(node.leave() for node in cluster.nodes))
+        await cluster.start(*cluster.ids)
+        await cluster.until_in_sync()
+        assert (await cluster.read(), cluster.registration.unclean_epoch) == (numbered(RECORDS), 0)
 
 
 @pytest.mark.parametrize(("damage", "end_offset"), [("last batch", 18), ("folder", 0)])

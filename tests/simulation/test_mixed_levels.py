@@ -98,7 +98,7 @@ def test_new_formats_appear_only_after_the_level_is_raised(seed: int, monkeypatc
             kind.levels = (1,)
         cluster.node(1).start()
         await until(lambda: not cluster.node(1).alive, LIMIT_S, "the end of the old release")
-        assert "log checkpoint version 2, which this release" in cluster.node(1).take_outcome()
+        assert "high watermark file version 2, which this release" in cluster.node(1).take_outcome()
         await cluster.stop()
 
     simulate(run())

@@ -11,10 +11,11 @@ import pytest
 from ottla.errors import OttlaError
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import HEADER_BYTES
+from ottla.storage import clean_stop
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_directory import CLEAN_FILE, LogDirectory, LogIdentity
+from ottla.storage.log_directory import LogDirectory, LogIdentity
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of, values_of
 
@@ -293,7 +294,7 @@ def test_s4_a_crash_during_startup_is_not_a_clean_shutdown() -> None:
         directory = await opened(disk)
         await directory.create_log(IDENTITY, CONFIG)
         await directory.close()
-        assert disk.exists(CLEAN_FILE)
+        assert disk.exists(clean_stop.FILE)
         directory = await LogDirectory.open(disk, node_id=1)
         assert directory.was_clean
         disk.crash()

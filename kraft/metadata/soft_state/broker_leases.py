@@ -9,6 +9,7 @@ still answers.
 """
 
 from collections.abc import Collection, Iterable
+from collections.abc import Set as AbstractSet
 from typing import Protocol
 
 from ottla.kraft.metadata.image import MetadataImage
@@ -67,6 +68,16 @@ class BrokerLeases:
         self._deadlines[node_id] = now_ms + self._session_ms
         self._heard_ms[node_id] = now_ms
         self._offsets[node_id] = max(metadata_offset, self._offsets.get(node_id, -1))
+
+    @property
+    def unheard(self) -> AbstractSet[int]:
+        """The brokers with a lease from the take-over, which have sent this controller no heartbeat yet."""
+        return self._deadlines.keys() - self._offsets.keys()
+
+    @property
+    def heard(self) -> AbstractSet[int]:
+        """The brokers, fenced or not, that have renewed their lease with this controller."""
+        return self._offsets.keys()
 
     @property
     def stopping(self) -> Collection[int]:

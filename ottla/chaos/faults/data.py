@@ -8,11 +8,11 @@ from fnmatch import fnmatch
 from typing import Literal
 
 from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.storage.batch_scan import SECTOR_BYTES
 
 REPAIR_S = 15.0
 """How long a node may try to repair its files before it gets an empty data directory."""
 NOT_REPAIRED = "the node needed an empty directory"
-SECTOR_BYTES = 512
 
 Damage = Literal["flip", "zero", "truncate", "delete"]
 

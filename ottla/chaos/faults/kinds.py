@@ -25,6 +25,7 @@ from ottla.chaos.faults.hardware import (
 )
 from ottla.chaos.faults.injection import FaultKind
 from ottla.chaos.faults.membership import LoseMajority, NewAddress
+from ottla.chaos.faults.outages import OffAfterOutage
 from ottla.chaos.faults.processes import CpuPressure, ProcessFault, RollingRestart, Stalls
 from ottla.chaos.faults.replicas import DamageAtOutage, DamageAtRestart, Rot
 
@@ -41,6 +42,7 @@ KINDS: dict[str, FaultKind] = {
     "stalls": Stalls(),
     "memory-pressure": MemoryPressure(),
     "power-cut": ProcessFault("power-cut", "start"),
+    "off-after-outage": OffAfterOutage(),
     "isolate": NetworkPartition("all"),
     "isolate-outgoing": LinkFault("outgoing", "cut", HELD),
     "isolate-incoming": LinkFault("incoming", "cut", HELD),

@@ -8,6 +8,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.data import LoseData
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.membership import LoseMajority
+from ottla.chaos.faults.outages import OffAfterOutage
 from ottla.chaos.faults.replicas import DamageReplica
 from ottla.chaos.scenario import ChaosScenario, FaultRule, ReplicaDamage
 
@@ -122,7 +123,7 @@ def count_in_time(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> int:
 def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
     if kind not in KINDS:
         raise ChaosError(f"there is no fault {kind!r}: use one of {', '.join(KINDS)}")
-    if role in ("all", "host") and isinstance(KINDS[kind], LoseData | DamageReplica):
+    if role in ("all", "host") and isinstance(KINDS[kind], LoseData | DamageReplica | OffAfterOutage):
         raise ChaosError(f"{kind} is a fault of one node, which {role} is not: choose another role")
     if role == "host" and len(scenario.hosts) == scenario.nodes:
         raise ChaosError("the role host needs nodes that share hosts: set `hosts` in [simulator] below `nodes`")

@@ -10,7 +10,6 @@ from dataclasses import replace
 from fnmatch import fnmatch
 from typing import NamedTuple, get_args
 
-from ottla.chaos.faults.data import SECTOR_BYTES
 from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ReplicaDamage
@@ -19,8 +18,10 @@ from ottla.client.errors import ClientError
 from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
 from ottla.errors import OttlaError
 from ottla.kraft.store import FOLDER
+from ottla.lab.nodes import Action
 from ottla.records.batch import HEADER_BYTES, iter_validated
 from ottla.storage import segment_name
+from ottla.storage.batch_scan import SECTOR_BYTES
 
 POLL_S = 0.5
 FIELDS = {"base offset": (6, 8), "length": (10, 12), "leader epoch": (14, 16), "header": (16, HEADER_BYTES)}
@@ -82,7 +83,9 @@ class DamageAtRestart(DamageReplica):
         rng, earlier_files = injection.rng, await replica.files()
         await injection.hold()
         down = replace(injection, nodes=self._stopped_nodes(injection))
-        await down.perform(rng.choice(("stop", "kill", "power-cut" if "power-cut" in down.target.actions else "kill")))
+        # The last node to stop could commit records alone, and its damaged log would be the only complete one.
+        stop: Action = "kill" if injection.leader_commits_alone and len(down.nodes) > 1 else "stop"
+        await down.perform(rng.choice((stop, "kill", "power-cut" if "power-cut" in down.target.actions else "kill")))
         try:
             return await replica.damage(damage, earlier_files)
         finally:

@@ -7,7 +7,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.errors import OttlaError
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import iter_validated
-from ottla.storage.log_directory import CLEAN_FILE
+from ottla.storage import clean_stop
 
 
 class RecoveryInvariants:
@@ -40,7 +40,7 @@ class RecoveryInvariants:
         """Check a broker that has just opened its logs. Raises AssertionError."""
         node = broker.node_id
         self._last_opened[node] = broker
-        assert not disk.exists(CLEAN_FILE), f"a crash of node {node} would count as a clean shutdown (S4)"
+        assert not disk.exists(clean_stop.FILE), f"a crash of node {node} would count as a clean shutdown (S4)"
         for path, batch in self._before_damage.pop(node, {}).items():
             assert any(batch in content for content in disk.files().values()), (
                 f"node {node} has deleted intact, committed records of {path} at its start (S2, S6)"

@@ -7,6 +7,7 @@ With flush.policy=os a crash may lose committed batches, so these rules do not a
 """
 
 from collections.abc import Collection
+from uuid import UUID
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -46,6 +47,8 @@ class ReplicaInvariants:
         self._committed: dict[TopicIdPartition, tuple[int, int]] = {}
         self._lowest_min_isr: dict[TopicIdPartition, int] = {}
         self._image = EMPTY_IMAGE
+        self._expected_strays: set[str] = set()
+        """The folders of the stray logs that follow an election which no second log has confirmed."""
 
     def check_roles(self) -> None:
         """Check that every replica that may be elected has all committed records (KIP-903). Raises AssertionError."""
@@ -178,8 +181,13 @@ class ReplicaInvariants:
         """Check that ordinary failovers leave no stray log. Raises AssertionError."""
         strays = broker.replicas.stray_logs.known
         had_damage = self._ever_damaged or any(node == broker.node_id for node, _ in self._ever_damaged_replicas)
-        if strays and not had_damage and not broker.image.unclean_elections:
-            assert broker.driver.node.membership.recoveries, f"node {broker.node_id} has stray logs: {strays}"
+        if had_damage or broker.image.unclean_elections or broker.driver.node.membership.recoveries:
+            return
+        for stray in strays:
+            state = broker.image.partition(UUID(stray.identity.topic_id), stray.identity.partition)
+            if stray.truncated and state and (state.unclean_epoch or len(state.replicas) == 1):
+                self._expected_strays.add(stray.folder)
+            assert stray.folder in self._expected_strays, f"node {broker.node_id} has the stray log {stray}"
 
     def _check_served(self, broker: Broker) -> None:
         """A role is served only while the newest image gives it to this node, in that epoch. Raises AssertionError."""

@@ -14,8 +14,8 @@ from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load
 from ottla.local.ports import free_base_port
-from ottla.storage import checkpoint
-from ottla.storage.log_directory import CLEAN_FILE, META_FILE
+from ottla.storage import checkpoint, clean_stop
+from ottla.storage.log_directory import META_FILE
 from ottla.v1.admin_pb2 import ACL_RESOURCE_TYPE_CLUSTER
 from tests.support.timeouts import LIMIT_S
 
@@ -51,7 +51,7 @@ def test_a_node_keeps_its_logins_and_its_authorizer_unless_their_removal_is_allo
     for settings, removed in (([], "logins and an authorizer"), ([LOGINS], "an authorizer"), ([AUTHORIZER], "logins")):
         with pytest.raises(ConfigurationError, match=f"last ran with {removed}, .*{INTENDED}"):
             start_and_stop(tmp_path, *settings)
-    assert (tmp_path / CLEAN_FILE).exists()
+    assert (tmp_path / clean_stop.FILE).exists()
     assert "security removed, as allow.security.removal permits" in start_and_stop(tmp_path, INTENDED)
     assert "the cluster has ACLs, but this node does not enforce them" in start_and_stop(tmp_path)
 

@@ -41,7 +41,9 @@ def _check_partition_step(old: PartitionRegistration, new: PartitionRegistration
             completed = old.reassigning and not new.reassigning
             joined = old.target_replicas if completed else ()
             heirs = old.isr + old.elr + joined
-            assert new.leader in heirs, ("I5: an unclean election that was not counted", where)
+            # Any replica may win a comparison with an eligible one's log.
+            was_compared = old.leader == NO_LEADER and bool(old.elr)
+            assert was_compared or new.leader in heirs, ("I5: an unclean election that was not counted", where)
     grown = set(new.elr) - set(old.elr)
     assert grown <= set(old.isr), ("KIP-966: only ISR members become eligible", where)
     if set(old.replicas) - set(new.replicas):

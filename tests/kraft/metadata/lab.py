@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Collection, Mapping
+from math import inf
 from typing import Any, TypeVar
 from uuid import UUID
 
@@ -12,6 +13,7 @@ from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.degradation import HEALTHY
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration
+from ottla.kraft.metadata.log_comparison import Logs, find_wait, leaderless_partitions
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL, BrokerEndpoint, Record
 from ottla.kraft.metadata.replies import Reply
 from ottla.kraft.metadata.requests import (
@@ -71,6 +73,8 @@ class Lab:
     ) -> ReplyT:
         """Send a request to the controller and commit its records at once."""
         request = _over_the_wire(request)
+        if isinstance(request, requests.ElectLeaders) and request.unclean and not request.compared:
+            request = msgspec.structs.replace(request, compared=self._compare_all())
         result = self.controller.handle(
             self.image,
             request,
@@ -107,6 +111,7 @@ class Lab:
         incarnation: UUID | None = None,
         max_metadata_level: int = LATEST_METADATA_LEVEL,
         lost_logs: tuple[requests.LostLog, ...] = (),
+        unreadable_logs: tuple[str, ...] = (),
     ) -> int:
         """Register a new process of a broker. Returns its broker epoch."""
         return self.call(
@@ -125,6 +130,7 @@ class Lab:
                 min_metadata_level=MIN_METADATA_LEVEL,
                 max_metadata_level=max_metadata_level,
                 lost_logs=lost_logs,
+                unreadable_logs=unreadable_logs,
             ),
             replies.BrokerRegistered,
         ).broker_epoch
@@ -214,15 +220,40 @@ class Lab:
         )
         return reply.partitions[0]
 
-    def compare_logs(
-        self, topic: str, logs: Mapping[int, requests.LogEnd], damaged: Collection[int] = ()
-    ) -> PartitionRegistration:
-        """Elect one of these eligible replicas of partition 0 by their logs. Returns the partition's new state."""
-        topic_id, epoch = self.image.topics_by_name[topic].topic_id, self.partition(topic).partition_epoch
-        compared = requests.ComparedLogs(topic_id, 0, epoch, logs, frozenset(damaged), is_unclean=len(logs) < 2)
-        epochs = {node_id: self.epoch(node_id) for node_id in logs}
-        self.call(requests.RecoverPartitions(broker_epochs=epochs, partitions=(compared,)), replies.LeadersElected)
+    def compared_logs(self, topic: str, logs: Logs, number: int = 0) -> requests.ComparedLogs:
+        """Return these answers of a partition's replicas, as of now."""
+        topic_id, epoch = self.image.topics_by_name[topic].topic_id, self.partition(topic, number).partition_epoch
+        return requests.ComparedLogs(topic_id, number, epoch, logs, {node_id: self.epoch(node_id) for node_id in logs})
+
+    def equal_logs(self, topic: str, number: int = 0) -> Logs:
+        """Return the same log for each live replica of a partition."""
+        live = {node_id for node_id, broker in self.image.brokers.items() if broker.eligible}
+        log = requests.ReplicaLog(requests.LogEnd(0, 5))
+        return {replica: log for replica in self.partition(topic, number).replicas if replica in live}
+
+    def _compare_all(self) -> tuple[requests.ComparedLogs, ...]:
+        return tuple(
+            self.compared_logs(partition.topic, self.equal_logs(partition.topic, partition.number), partition.number)
+            for partition in leaderless_partitions(self.image, {})
+        )
+
+    def compare_logs(self, topic: str, logs: Logs) -> PartitionRegistration:
+        """Elect one of these replicas of partition 0 by their logs, without a wait. Returns its new state."""
+        self.call(requests.RecoverPartitions(partitions=(self.compared_logs(topic, logs),)), replies.LeadersElected)
         return self.partition(topic)
+
+    def compare_equal_logs(self, topic: str) -> PartitionRegistration:
+        """Do for partition 0 what the controller does when its live replicas have equal logs and all waits are over."""
+        logs = self.equal_logs(topic)
+        for partition in leaderless_partitions(self.image, {}):
+            if (partition.topic, partition.number) == (topic, 0) and not find_wait(partition, logs, (), inf, 0):
+                self.compare_logs(topic, logs)
+        return self.partition(topic)
+
+    def elect_uncleanly(self, topic: str, logs: Logs) -> replies.ElectedLeader:
+        """Request an unclean election of partition 0. `call` lets all live replicas report the same log instead."""
+        request = requests.ElectLeaders(unclean=True, compared=(self.compared_logs(topic, logs),))
+        return self.call(request, replies.LeadersElected).partitions[0]
 
     def configure(
         self, resource: records.ConfigResource, values: Mapping[str, str] | None = None, unset: tuple[str, ...] = ()

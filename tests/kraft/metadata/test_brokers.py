@@ -19,7 +19,6 @@ from ottla.kraft.metadata.requests import (
     CreateTopics,
     ElectLeaders,
     FenceBroker,
-    LogEnd,
     NewTopic,
     RegisterBrokerRequest,
 )
@@ -186,7 +185,7 @@ def test_a_returning_broker_becomes_leader_of_thousands_of_partitions_in_steps()
     lab.fence(1)
     lab.settle(1)
     lab.unsettled = ()
-    lab.start(1)
+    lab.heartbeat(1)
     assert _in_isrs(lab, 1) == 500
     assert lab.settle(1) == [500, 200]
 
@@ -255,18 +254,18 @@ def test_after_a_crash_a_broker_that_syncs_can_lead() -> None:
     lab.fence(1)
     lab.register(1, clean_shutdown=False)
     lab.heartbeat(1)
-    assert lab.partition("t").leader == 1
+    assert (lab.compare_equal_logs("t").leader, lab.image.unclean_elections) == (1, 0)
 
 
-def test_without_fsync_a_broker_can_lead_only_after_a_clean_shutdown() -> None:
-    for clean, leader in [(True, 1), (False, -1)]:
+def test_without_fsync_a_broker_stays_eligible_only_after_a_clean_shutdown() -> None:
+    for clean in (True, False):
         lab = Lab(1)
         lab.create("t", (1,), configs={"flush.policy": "os"})
         lab.fence(1)
         lab.register(1, clean_shutdown=clean)
         lab.heartbeat(1)
-        assert lab.partition("t").leader == leader
-        assert lab.partition("t").last_known_elr == (() if clean else (1,))
+        assert (lab.partition("t").elr, lab.partition("t").last_known_elr) == (((1,), ()) if clean else ((), (1,)))
+        assert (lab.compare_equal_logs("t").leader, lab.image.unclean_elections) == (1, not clean)
 
 
 def test_a_broker_with_a_new_disk_cannot_lead() -> None:
@@ -275,12 +274,12 @@ def test_a_broker_with_a_new_disk_cannot_lead() -> None:
     lab.fence(1)
     lab.register(1, directory_id=UUID(int=999), clean_shutdown=True)
     lab.heartbeat(1)
-    partition = lab.partition("t")
+    partition = lab.compare_equal_logs("t")
     assert (partition.leader, partition.elr, partition.last_known_elr) == (-1, (), ())
     assert _elect_uncleanly(lab) == 1, "there is no other replica"
 
 
-def test_an_unclean_election_prefers_any_replica_to_one_with_a_new_disk() -> None:
+def test_a_replica_with_a_new_disk_is_neither_eligible_nor_last_known() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3), configs={"min.insync.replicas": "2"})
     for node_id in (1, 2, 3):
@@ -289,7 +288,6 @@ def test_an_unclean_election_prefers_any_replica_to_one_with_a_new_disk() -> Non
     lab.replace_disk(2)
     lab.start(1)
     assert (lab.partition("t").elr, lab.partition("t").last_known_elr) == ((3,), (1,))
-    assert _elect_uncleanly(lab) == 1
 
 
 @pytest.mark.parametrize("emptied", [1, 2, 3])
@@ -304,10 +302,10 @@ def test_a_lagging_replica_that_loses_its_disk_counts_as_empty(emptied: int) -> 
     others = [node_id for node_id in (1, 2, 3) if node_id != emptied]
     lab.replace_disk(others[0])
     lab.start(others[1])
-    assert _elect_uncleanly(lab) == others[1]
+    assert lab.partition("t").last_known_elr == (others[1],)
 
 
-def test_an_unclean_election_prefers_a_replica_that_lost_its_page_cache_to_a_lagging_one() -> None:
+def test_a_replica_that_lost_its_page_cache_is_last_known_before_a_lagging_one() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3), configs={"flush.policy": "os"})
     for node_id in (1, 2, 3):
@@ -315,9 +313,6 @@ def test_an_unclean_election_prefers_a_replica_that_lost_its_page_cache_to_a_lag
     lab.replace_disk(2)
     lab.register(3, clean_shutdown=False)
     assert lab.partition("t").last_known_elr == (3, 1)
-    lab.heartbeat(3)
-    lab.start(1)
-    assert _elect_uncleanly(lab) == 3
 
 
 def _elect_uncleanly(lab: Lab) -> int:
@@ -377,4 +372,4 @@ def test_the_whole_cluster_can_be_stopped_and_started() -> None:
     lab.start(2)
     lab.start(3)
     assert lab.partition("t").leader == -1, "both have restarted, so their logs are compared first"
-    assert lab.compare_logs("t", {2: LogEnd(0, 5), 3: LogEnd(0, 5)}).leader == 2
+    assert lab.compare_equal_logs("t").leader == 2

@@ -8,13 +8,13 @@ from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.records import CLUSTER
 from ottla.kraft.metadata.requests import (
     AlterPartition,
-    ComparedLogs,
     ElectLeaders,
     IsrMember,
     IsrProposal,
     LogEnd,
     RebalanceLeaders,
     RecoverPartitions,
+    ReplicaLog,
 )
 from tests.kraft.metadata.lab import EVERYBODY, Lab
 
@@ -112,11 +112,11 @@ def test_a_setting_can_allow_unclean_elections_and_they_are_counted() -> None:
     for resource in (topic_resource("t"), CLUSTER):
         lab = dead_isr()
         lab.configure(resource, {UNCLEAN_KEY: "true"})
-        assert (lab.partition("t").leader, lab.image.unclean_elections) == (2, 1)
+        assert (lab.compare_equal_logs("t").leader, lab.image.unclean_elections) == (2, 1)
         lab.configure(resource, {UNCLEAN_KEY: "false"})
         lab.fence(2)
         lab.heartbeat(1)
-        assert (lab.partition("t").leader, lab.image.unclean_elections) == (-1, 1)
+        assert (lab.compare_equal_logs("t").leader, lab.image.unclean_elections) == (-1, 1)
 
 
 def test_leadership_returns_to_a_limited_number_of_preferred_leaders_at_a_time() -> None:
@@ -182,11 +182,8 @@ def test_an_unclean_recovery_uses_only_logs_that_cannot_have_changed(since: str)
     for node_id in (1, 2):
         lab.register(node_id, clean_shutdown=False)
         lab.heartbeat(node_id)
-    logs = {1: LogEnd(epoch=1, offset=10), 2: LogEnd(epoch=0, offset=50)}
-    request = RecoverPartitions(
-        broker_epochs={node_id: broker.broker_epoch for node_id, broker in lab.image.brokers.items()},
-        partitions=(ComparedLogs(lab.image.topics_by_name["t"].topic_id, 0, lab.partition("t").partition_epoch, logs),),
-    )
+    logs = {1: ReplicaLog(LogEnd(epoch=0, offset=10)), 2: ReplicaLog(LogEnd(epoch=0, offset=50))}
+    request = RecoverPartitions(partitions=(lab.compared_logs("t", logs),))
     if since == "restart":
         lab.fence(1)
         lab.register(1, clean_shutdown=False)
@@ -194,6 +191,6 @@ def test_an_unclean_recovery_uses_only_logs_that_cannot_have_changed(since: str)
     elif since == "election":
         lab.call(ElectLeaders(unclean=True), replies.LeadersElected)
     elected = lab.call(request, replies.LeadersElected).partitions
-    assert (len(elected), lab.partition("t").leader) == {"nothing": (1, 1), "restart": (0, -1), "election": (0, 2)}[
+    assert (len(elected), lab.partition("t").leader) == {"nothing": (1, 2), "restart": (0, -1), "election": (0, 1)}[
         since
     ]

@@ -9,6 +9,7 @@ RETRIABLE = {
     "DuplicateBrokerRegistrationError",
     "FencedLeaderEpochError",
     "IneligibleReplicaError",
+    "EligibleLeadersNotAvailableError",
 }
 
 

@@ -4,7 +4,7 @@ from uuid import UUID
 
 from ottla.kraft.metadata.delta import merged
 from ottla.kraft.metadata.image import PartitionRegistration
-from ottla.kraft.metadata.leader_election import Election
+from ottla.kraft.metadata.leader_election import Outcome, Winner
 from ottla.kraft.metadata.partition_change import (
     NOTHING_REQUESTED,
     Facts,
@@ -19,25 +19,15 @@ HEALTHY = PartitionRegistration(replicas=(1, 2, 3), isr=(1, 2, 3), leader=1, lea
 
 
 def change(
-    old: PartitionRegistration,
-    eligible: set[int],
-    wanted: RequestedReplicas = NOTHING_REQUESTED,
-    *,
-    min_isr: int = 2,
-    unclean: bool = False,
+    old: PartitionRegistration, eligible: set[int], wanted: RequestedReplicas = NOTHING_REQUESTED, *, min_isr: int = 2
 ) -> PartitionChange | None:
-    return partition_change(TOPIC, 0, old, Facts(eligible, min_isr, unclean), wanted)
+    return partition_change(TOPIC, 0, old, Facts(eligible, min_isr), wanted)
 
 
 def after(
-    old: PartitionRegistration,
-    eligible: set[int],
-    wanted: RequestedReplicas = NOTHING_REQUESTED,
-    *,
-    min_isr: int = 2,
-    unclean: bool = False,
+    old: PartitionRegistration, eligible: set[int], wanted: RequestedReplicas = NOTHING_REQUESTED, *, min_isr: int = 2
 ) -> PartitionRegistration:
-    record = change(old, eligible, wanted, min_isr=min_isr, unclean=unclean)
+    record = change(old, eligible, wanted, min_isr=min_isr)
     assert record is not None
     return merged(old, record)
 
@@ -85,17 +75,17 @@ def test_an_elr_member_that_has_lost_records_needs_an_unclean_election() -> None
     lost = after(lost, set(), RequestedReplicas(lost=frozenset([2, 3])))
     assert (lost.elr, lost.last_known_elr) == ((), (2, 3, 1))
     assert change(lost, {1, 2, 3}) is None, "I5: not without permission"
-    forced = after(lost, {1, 2, 3}, RequestedReplicas(election=Election.UNCLEAN))
+    forced = after(lost, {1, 2, 3}, RequestedReplicas(winner=Winner(2, Outcome.UNCLEAN)))
     assert (forced.leader, forced.isr, forced.last_known_elr) == (2, (2,), ())
 
 
 def test_an_unclean_election_is_marked_and_clears_the_elr() -> None:
-    nobody = after(after(HEALTHY, {2}), set())
-    record = change(nobody, {3}, unclean=True, min_isr=3)
+    nobody, unclean = after(after(HEALTHY, {2}), set()), RequestedReplicas(winner=Winner(3, Outcome.UNCLEAN))
+    record = change(nobody, {3}, unclean, min_isr=3)
     assert record is not None
     assert not record.unclean, "3 is eligible"
     nobody = after(after(after(HEALTHY, {1, 2}), {1}), set())
-    record = change(nobody, {3}, unclean=True)
+    record = change(nobody, {3}, unclean)
     assert record is not None
     assert record.unclean
     new = merged(nobody, record)

@@ -41,7 +41,7 @@ def test_another_node_of_the_survivors_host_leads_when_it_returns() -> None:
     lab.create("orders", (2, 3, 4))
     lab.commit(recovery_records(lab.image, 1, random.Random(0), next_offset=len(lab.log)))
     lab.start(2)
-    assert lab.partition("orders", 0).leader == 2
+    assert lab.compare_equal_logs("orders").leader == 2
 
 
 async def test_a_survivor_continues_from_its_snapshot_and_the_entries_after_it() -> None:

@@ -27,11 +27,12 @@ from ottla.kraft.metadata.records import CLUSTER
 from ottla.kraft.metadata.requests import (
     AlterPartition,
     AlterPartitionReassignments,
-    ElectLeaders,
     IsrMember,
     IsrProposal,
+    LogEnd,
     Reassignment,
     RebalanceLeaders,
+    ReplicaLog,
     UnregisterBrokerRequest,
 )
 from tests.kraft.metadata.lab import EVERYBODY, Lab
@@ -258,8 +259,27 @@ class ReplicationMachine(RuleBasedStateMachine):
         """Request an unclean election, after which committed records may be lost."""
         if seldom:
             return
-        self.lab.call(ElectLeaders(unclean=True), replies.LeadersElected)
+        self.lab.elect_uncleanly("t", self.reported_logs())
         self.record(gave_up=self.lab.image.unclean_elections > self.images[-1].unclean_elections)
+
+    @precondition(lambda self: self.lab.partition("t").leader == -1)
+    @rule()
+    def compare_logs(self) -> None:
+        """Elect the best log of the live replicas, if an eligible one is among them."""
+        logs = self.reported_logs()
+        if not logs.keys().isdisjoint(self.lab.partition("t").elr):
+            self.lab.compare_logs("t", logs)
+            self.record()
+
+    def reported_logs(self) -> dict[int, ReplicaLog]:
+        """Return the logs of the live replicas, which first apply all metadata."""
+        logs = {}
+        for node in self.lab.equal_logs("t"):
+            self.hear(node, 1000)
+            ends = {epoch: offset for offset, (epoch, _) in enumerate(self.nodes[node].log, start=1)} or {-1: 0}
+            *earlier, last = (LogEnd(*end) for end in ends.items())
+            logs[node] = ReplicaLog(last, epoch_ends=tuple(earlier))
+        return logs
 
     # The brokers' own actions
 

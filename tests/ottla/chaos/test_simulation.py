@@ -83,7 +83,7 @@ def test_a_restore_has_the_cause_of_every_effect(seed: int) -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
-@pytest.mark.parametrize("name", ["damaged-outage", "repair", "slow-disk", "wrong-mtu"])
+@pytest.mark.parametrize("name", ["damaged-outage", "machine-stays-off", "repair", "slow-disk", "wrong-mtu"])
 def test_one_damaged_or_sick_node_does_not_matter(name: str) -> None:
     scenario = load_scenario(name, seed=0)
     verdict = simulate_scenario(replace(scenario, workload=replace(scenario.workload, rate=2))).verdict
