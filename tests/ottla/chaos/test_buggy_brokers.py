@@ -300,6 +300,7 @@ def no_lease_ever_expires(patch: pytest.MonkeyPatch) -> None:
 @found_by(SLOW_DISK, "no-adaptation")
 def no_node_is_ever_slow(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(health_judge, "_slowness", lambda _: ())
+    patch.setattr(health_judge, "_held_up_commits", lambda *_: [])
 
 
 @found_by(replace(QUIET, guarantees=Guarantees(5, no_slow_nodes=True)), "judged-slow")
