@@ -15,6 +15,8 @@ from ottla.chaos.scenario import ChaosScenario, Ending
 
 ERROR_MAX = 200
 """The length of an error message in the history."""
+WITHHELD = "is delayed in the network"
+"""The end of the error of a request that a simulated client has withheld on purpose."""
 
 OpStatus = Literal["ok", "fail", "info"]
 Time = Annotated[float, msgspec.Meta(ge=0, le=1_000_000)]

@@ -7,7 +7,7 @@ from statistics import median
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.consumers import first_deliveries
 from ottla.chaos.checkers.host import host_delay_s
-from ottla.chaos.history import ClientStarted, FaultInjected, History, SendOp, TransactionOp
+from ottla.chaos.history import WITHHELD, ClientStarted, FaultInjected, History, SendOp, TransactionOp
 from ottla.chaos.scenario import ADAPTATION_S, BASELINE_S
 
 BASELINE_SENDS = 5
@@ -53,13 +53,13 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
 
 
 def _slow_transactions(history: History, fault: FaultInjected) -> Iterator[Anomaly]:
-    """Yield an anomaly for each processor that tries to commit for too long. Its pauses do not count."""
+    """Yield an anomaly for each processor that tries to commit for too long. Its own faults and pauses do not count."""
     tried_s: dict[str, float] = {}
     reported: set[str] = set()
     for transaction in history.of_type(TransactionOp):
         client = transaction.client
         start, end = max(transaction.start, fault.start + ADAPTATION_S), min(transaction.time, fault.time - 1)
-        if transaction.ending != "commit" or end < start or client in reported:
+        if transaction.ending != "commit" or transaction.error.endswith(WITHHELD) or end < start or client in reported:
             continue
         waited_s = tried_s.pop(client, 0.0) + end - start
         if transaction.status != "ok":

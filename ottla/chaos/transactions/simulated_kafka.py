@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from ottla.chaos.clients.simulated_kafka.producer import BACKOFF_MAX_S, BACKOFF_S, RETRIED
 from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
-from ottla.chaos.history import TransactionWrite
+from ottla.chaos.history import WITHHELD, TransactionWrite
 from ottla.chaos.transactions.ports import CALL_TIMEOUT_S, ProcessorSetup
 from ottla.client.errors import ClientError, NoBrokerError
 from ottla.client.kafka.client import TRANSACTION_KEY
@@ -136,7 +136,7 @@ class SimTransactionalProducer:
             self._late.append(_LateRequest(self._epoch, request))
             if rng.random() < WITHHELD_SHARE:
                 self._needs_epoch = True
-                raise NoBrokerError(f"{type(request).__name__} is delayed in the network")
+                raise NoBrokerError(f"{type(request).__name__} {WITHHELD}")
         return await self._retry(partial(self._send_once, request))
 
     async def _send_late(self, request: Request) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from ottla.chaos.checkers.adaptation import check_adaptation, doubts_about_adaptation
-from ottla.chaos.history import ClientStarted, FaultInjected, History, HistoryEvent
+from ottla.chaos.history import WITHHELD, ClientStarted, FaultInjected, History, HistoryEvent, TransactionOp
 from tests.ottla.chaos.histories import poll, send
 
 FAULT = FaultInjected(25, 5, "slow-disk", "leader:0", (1,), "fsyncs", lasting=True)
@@ -28,3 +28,10 @@ def test_the_service_must_be_normal_from_the_tenth_second(events: list[HistoryEv
 
 def test_a_fault_without_sends_proves_nothing() -> None:
     assert "No record was sent during" in next(doubts_about_adaptation(History([FAULT, BEFORE])))
+
+
+@pytest.mark.parametrize(("error", "anomalies"), [("timed out", 1), (f"ProduceRequest {WITHHELD}", 0)])
+def test_a_transaction_that_its_client_has_spoiled_does_not_count_as_slow(error: str, anomalies: int) -> None:
+    failed = TransactionOp(18, 16, "processor", "commit", "fail", (), (), error)
+    committed = TransactionOp(20, 18, "processor", "commit", "ok", (), ())
+    assert len(list(check_adaptation(History([failed, committed, FAULT])))) == anomalies
