@@ -75,6 +75,14 @@ async def test_a_read_of_the_metadata_does_not_wait_for_a_commit_that_is_under_w
         assert await broker.admin.catch_up()
 
 
+async def test_a_leader_is_not_blamed_for_the_slow_disks_of_all_its_followers() -> None:
+    async with replicated_topic((1, 2, 3)) as cluster:
+        for node_id in (2, 3):
+            cluster.node(node_id).disk.sync_seconds = 2.0, 2.0
+        await cluster.fill(range(30))
+        assert (cluster.registration.partition_epoch, cluster.broker.lease.health.degradations) == (0, ())
+
+
 async def test_a_restarted_node_rejoins_the_isr() -> None:
     async with slow_cluster(2.5) as cluster:
         follower = max(broker.node_id for broker in cluster.brokers() if not broker.controller.active)

@@ -32,6 +32,8 @@ LASTING_MS = {
 """How long a probe must find a fault without interruption."""
 LATE_MS = 3000
 """For how much of the last seconds a broker that holds up commits must have been late."""
+LATE_SYNC_MS = 500
+"""A follower whose syncs take this long is late behind any link: a record may wait for two of them."""
 SLOWNESS = frozenset([Reason.SLOW_DISK, Reason.SLOW_RESPONSES, Reason.SLOW_LINK])
 STEP_MAX_MS = 600
 """The time between two judgements counts at most this much, because the whole host may have been paused."""
@@ -221,7 +223,12 @@ def _held_up_commits(leader_id: int, brokers: Brokers, known: Health) -> list[De
     slow = [node_id for node_id, late in lateness.items() if SLOW_RATIO * late.recent_ms > longest_ms]
     if leader_id in slow:
         return [Degradation(leader_id, Reason.SLOW_DISK)] if set(slow) - explained == {leader_id} else []
-    return [Degradation(min(leader_id, node_id), Reason.SLOW_LINK, max(leader_id, node_id)) for node_id in slow]
+    return [
+        Degradation(min(leader_id, node_id), Reason.SLOW_LINK, max(leader_id, node_id))
+        for node_id in slow
+        # Its disk explains the delay, and is compared with the other disks.
+        if (brokers[node_id].sync_ms or 0) < LATE_SYNC_MS
+    ]
 
 
 def _slow_syncs(brokers: Brokers) -> dict[Degradation, int]:
