@@ -83,6 +83,13 @@ class UnusableCopyError(OttlaError):
     code = ErrorCode.KAFKA_STORAGE_ERROR
 
 
+class CopyAwaitedError(OttlaError):
+    """A repair has changed nothing, because another replica may still send or confirm some of the records."""
+
+    code = ErrorCode.KAFKA_STORAGE_ERROR
+    retriable = True
+
+
 READ_ERRORS = (OSError, SegmentDamagedError)
 """What a read of a segment raises. `LogState.failed` must see them."""
 

@@ -330,7 +330,16 @@ class LogDirectory:
             return
         self._forget(key)
         await log.close(clean=False)
-        await self.delete_folder(log.folder, key)
+        if not self.is_removed(log):
+            await self.delete_folder(log.folder, key)
+
+    def is_removed(self, log: PartitionLog) -> bool:
+        """Return whether another program has removed a log's folder. False if the data directory itself has failed."""
+        try:
+            names = self.disk.list("")
+        except OSError:
+            return False
+        return META_FILE in names and log.folder not in names
 
     async def set_aside(self, topic_id: str, partition: int, suffix: str = STRAY_SUFFIX) -> str | None:
         """Close a log and keep it under another name, which is returned. Returns None if there is none.

@@ -114,7 +114,7 @@ class LogMaintenance:
 
     async def raise_purged_offset(self, offset: int) -> None:
         """Note durably that tombstones and markers before `offset` will be missing, before they are."""
-        self._log.set_purged_offset(max(self._log.purged_offset, offset))
+        self._log.raise_purged_offset(offset)
         if self._saved is None or (self._saved.purged_offset or 0) < offset:
             await self.checkpoint()
 
@@ -286,5 +286,7 @@ async def _remove_void(log: LogState) -> None:
     assert log.files.void.isdisjoint(segment.name for segment in log.segments), f"{log.folder} uses a void segment"
     await log.files.remove_void()
     for segment, following in pairwise(log.segments):
-        if segment.file.size > segment.size and following.has_durable_name:
+        # Damage in the truncated bytes is the reason to distrust batches before them (`Segment.rescan`).
+        is_intact = not segment.damage and not log.damage.is_suspect(segment)
+        if segment.file.size > segment.size and following.has_durable_name and is_intact:
             segment.file.truncate(segment.size)

@@ -301,9 +301,10 @@ def _rescan(run: _Recovery, segment: Segment, end_offset: int | None) -> Damaged
 
 def _report_damage(run: _Recovery, segment: Segment) -> None:
     for first, end, position, _, reason in segment.damage:
-        run.report(
-            f"{segment.path} is damaged at byte {position}: {reason}; offsets {first} to {end - 1} are lost here"
-        )
+        if first < end:
+            run.report(
+                f"{segment.path} is damaged at byte {position}: {reason}; offsets {first} to {end - 1} are lost here"
+            )
 
 
 def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> None:
@@ -327,6 +328,8 @@ def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> 
     elif valid_batch_from(segment.file, tail.position, size, first_offset=segment.base_offset, next_offset=end) is None:
         run.notes.append(f"{where}; {size - segment.size} bytes of a torn write were truncated")
         segment.file.truncate(segment.size)
+        # A torn write is no damage, and casts no doubt on the batches before it.
+        segment.damage = [damaged for damaged in segment.damage if damaged.offsets]
         return
     elif run.is_unsynced_hole(segment, tail):
         run.notes.append(f"{where}; this was never written, and {size - segment.size} unsynced bytes were set aside")
@@ -335,8 +338,6 @@ def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> 
         return
     else:
         run.report(f"{where}; a valid batch follows, so it is not a torn tail")
-    if tail is not None:
-        segment.distrust_end()
     run.sequence = max(run.sequence, 0 if saved is None else saved.sequence)
     run.files.lost_end.record(max(run.recovery_point, end + 1), run.sequence, segment.file, segment.size)
     run.recovery_point, run.dropped = min(run.recovery_point, end), True

@@ -350,9 +350,9 @@ class LogState:
             segment.file.close()
             self.files.make_void(segment.name)
 
-    def set_purged_offset(self, offset: int) -> None:
-        """Set `purged_offset`; durable with the next checkpoint."""
-        self.purged_offset = offset
+    def raise_purged_offset(self, offset: int) -> None:
+        """Raise `purged_offset`, which never falls; durable with the next checkpoint."""
+        self.purged_offset = max(self.purged_offset, offset)
 
     def compacted_to(self, offset: int) -> None:
         """Note that compaction has processed everything before `offset`."""

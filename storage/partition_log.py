@@ -195,8 +195,6 @@ class PartitionLog:
     def assign_leader_epoch(self, epoch: int) -> None:
         """Note that this node is the leader in `epoch` from here on, even before it appends anything (KIP-101)."""
         self._state.epochs.assign(epoch, self._state.log_end_offset)
-        # Only after an unclean election does a log lead that ends before the offset that it was copying up to.
-        self._state.set_purged_offset(min(self.purged_offset, self.log_end_offset))
 
     def active_producers(self) -> Iterator[tuple[int, ProducerEntry]]:
         """Return the known idempotent producers by their ids."""

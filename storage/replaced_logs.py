@@ -62,6 +62,9 @@ class ReplacedLogs:
         """
         directory, key = self._directory, LogKey(identity.topic_id, identity.partition)
         suffix = f"-{leader_epoch}-replaced"
+        if key in directory.logs and directory.is_removed(directory.logs[key]):
+            await directory.delete_log(*key)
+            return
         if key in directory.logs:
             folder = await directory.set_aside(*key, suffix)
         elif identity.folder in directory.failed:

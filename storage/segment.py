@@ -30,6 +30,7 @@ from ottla.storage.indexes.time_index import TimeIndex
 from ottla.storage.indexes.transaction_index import TransactionIndex
 from ottla.storage.leader_epochs import LeaderEpochs
 from ottla.storage.segment_check import (
+    NO_BYTES,
     NO_COPY,
     CheckResults,
     DamagedRange,
@@ -135,10 +136,15 @@ class Segment:
         """The ranges that no reader gets: `damage`, and the distrusted batches in between."""
         return with_distrusted(self.damage)
 
-    def distrust_end(self) -> None:
-        """Distrust the batches after the damage, if there is any, because the file has more damage after them."""
-        if self.damage and self.damage[-1].reason != NO_COPY:
-            self.damage[-1] = self.damage[-1]._replace(end_offset=self.end_offset, stop=self.size)
+    @property
+    def _has_batches_after_damage(self) -> bool:
+        is_damaged = any(damaged.reason != NO_COPY for damaged in self.damage)
+        return is_damaged and self.damage[-1].end_offset < self.end_offset
+
+    def _note_damage_after_end(self) -> None:
+        """Add a range without offsets, so that the batches between earlier damage and the end are distrusted."""
+        if self._has_batches_after_damage:
+            self.damage.append(DamagedRange(self.end_offset, self.end_offset, self.size, self.size, "it was cut off"))
 
     def distrusted_span(self, offset: int) -> tuple[range, Span] | None:
         """Return the offsets between the damage before and after `offset`, and a span from which `offset` can be read.
@@ -394,6 +400,7 @@ class Segment:
                 self.size = position + len(data)
                 self._extend_fingerprint(position, data, header.base_offset)
             elif result is not None and not result.offsets:
+                self._note_damage_after_end()
                 return result
             elif result is not None:
                 self.damage.append(result)
@@ -401,6 +408,14 @@ class Segment:
             yield
         if self.damage:
             self.end_offset = max(self.end_offset, self.damage[-1].end_offset)
+        if self._has_batches_after_damage:
+            # A damaged segment's file keeps the bytes that were truncated, because they may have its last damage.
+            truncated = Span(self.end_offset, None, self.size, self.file.size, span.gaps)
+            for result in SegmentCheck(read, truncated).results():
+                if isinstance(result, DamagedRange) and result.reason not in (NO_BYTES, NO_COPY):
+                    self._note_damage_after_end()
+                    break
+                yield
         return None
 
     def twin(self) -> "Segment":
@@ -427,13 +442,14 @@ class Segment:
         if self.has_transactions:
             self.has_side_files = False
             self._transactions = transactions.truncated(self.end_offset, open_transactions)
-        # Batches stay distrusted although the damage after them is gone.
-        is_damage_cut = bool(self.damage) and self.damage[-1].start_offset >= self.end_offset
+        is_damage_cut = any(cut.start_offset >= self.end_offset and cut.reason != NO_COPY for cut in self.damage)
         self.damage = [
             damaged._replace(end_offset=min(damaged.end_offset, self.end_offset))
-            for damaged in (self.unusable if is_damage_cut else self.damage)
+            for damaged in self.damage
             if damaged.start_offset < self.end_offset
         ]
+        if is_damage_cut:
+            self._note_damage_after_end()
         self.index.truncate(self.end_offset)
         self.times.truncate(self.end_offset)
         self._cursors.clear()

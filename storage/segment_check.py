@@ -24,6 +24,7 @@ from ottla.storage.leader_epochs import UNDEFINED_EPOCH
 
 PAGE_BYTES = 4096
 UNREADABLE = "the disk cannot read it"
+NO_BYTES = "the file ends too early"
 NO_COPY = "a repair has found no copy"
 
 EpochAt = Callable[[int], int]
@@ -229,7 +230,7 @@ class SegmentCheck:
         try:
             return UNREADABLE if data is None else parse_header(data)
         except CorruptBatchError as error:
-            return str(error) if data else "the file ends too early"
+            return str(error) if data else NO_BYTES
 
     def _batch_at(self, position: int) -> IntactBatch | str:
         """Return the batch if its CRC matches, otherwise the reason."""

@@ -5,6 +5,8 @@
 3. The log is renamed, and the replica follows with an empty one.
 4. The old log is deleted once the new one is in the ISR, and was read back from the disk without damage. It becomes a
    stray log instead after an unclean election, or if the replica is reassigned before that.
+
+A replica whose folder was removed takes the same steps, without an old log. It stays offline while no other node leads.
 """
 
 import asyncio
@@ -58,6 +60,8 @@ class LogReplacement:
     ) -> None:
         self._follower = follower
         self._replicas = replicas.partitions
+        self._removed_logs = replicas.removed_logs
+        self._request_new_leaders = replicas.request_new_leaders
         self._old_logs = replicas.replaced_logs
         self._metadata = metadata
         self._controller = controller
@@ -69,6 +73,8 @@ class LogReplacement:
         self._lines = RateLimitedLogger(log)
         self._wake = asyncio.Event()
         self._removal_due = asyncio.Event()
+        self._has_removed_logs = asyncio.Event()
+        replicas.on_log_removed.add(self._has_removed_logs.set)
         replicas.on_copy_needed.add(self._add_request)
         follower.on_roles.add(self._roles_changed)
 
@@ -86,6 +92,7 @@ class LogReplacement:
             async with asyncio.TaskGroup() as tasks:
                 # Reading a new log back may take minutes, in which other logs can be replaced.
                 tasks.create_task(self._run_removals())
+                tasks.create_task(self._replace_removed_logs())
                 await self._run_requests()
         finally:
             await run_uncancelled(self._old_logs.close_logs())
@@ -100,6 +107,21 @@ class LogReplacement:
                 self._lines.write(logging.WARNING, "a log cannot be replaced yet", error=str(error))
                 await asyncio.sleep(RETRY_S)
                 self._wake.set()
+
+    async def _replace_removed_logs(self) -> None:
+        """Request a new copy of each log whose folder was removed. Its leader must hand over first."""
+        while await self._has_removed_logs.wait():
+            self._has_removed_logs.clear()
+            while self._removed_logs:
+                led = {}
+                for identity in sorted(self._removed_logs):
+                    partition = self._metadata.image.partition(*identity)
+                    if partition is not None and partition.leader == self._incarnation.node_id:
+                        led[identity] = partition
+                    else:
+                        self._add_request(identity, "its folder was removed", may_be_in_sync=True)
+                await self._request_new_leaders(led)
+                await asyncio.sleep(RETRY_S)
 
     async def _run_removals(self) -> None:
         while await self._removal_due.wait():

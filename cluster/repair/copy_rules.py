@@ -4,7 +4,7 @@ Two logs that have the same leader epoch at an offset have the same records up t
 compact independently, so a mix of their batches could have a record without the tombstone or the marker that ends it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import Enum
 
 from msgspec import Struct
@@ -65,6 +65,11 @@ class Verdict(Enum):
     def rules_out_copy(self) -> bool:
         """Whether the node certainly has no intact copy."""
         return self in (Verdict.ABSENT, Verdict.DAMAGED)
+
+
+def is_final(obstacles: Iterable[Verdict]) -> bool:
+    """Return whether no later attempt can get a copy from the logs that may have one."""
+    return all(verdict is Verdict.UNUSABLE for verdict in obstacles)
 
 
 def judge(own: ReplicaState, offsets: range, copy: ReplicaCopy | None) -> Verdict:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.rpc import PeerRpc
-from ottla.cluster.repair.copy_rules import Verdict
+from ottla.cluster.repair.copy_rules import Verdict, is_final
 from ottla.cluster.repair.replica_copies import CopySearch, ReplicaCopies, Source
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -25,7 +25,7 @@ from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import Metadata
-from ottla.storage.errors import UnusableCopyError
+from ottla.storage.errors import CopyAwaitedError, UnusableCopyError
 from ottla.storage.log_directory import LogDirectory
 
 log = get_logger("repair")
@@ -99,14 +99,18 @@ class Repairs:
             # Without a damaged range, only the producer states are still being rebuilt.
             for offsets in partition.log.repair.damaged_offsets() or [range(0)]:
                 obstacles = repair.obstacles.get(offsets)
-                has_no_copy = obstacles is not None and _is_final(obstacles)
+                has_no_copy = obstacles is not None and is_final(obstacles.values())
                 is_lost = has_no_copy and isinstance(partition.role, LeaderState)
                 obstacle = _describe_loss(obstacles or {}) if has_no_copy else _describe(obstacles or {})
                 yield DamageReport(partition, offsets, is_lost, obstacle or repair.error)
 
     def unreadable_logs(self) -> dict[TopicIdPartition, str]:
         """Return the replicas of this node whose logs cannot be opened, with the errors."""
-        image, unreadable = self._metadata.image, {}
+        image, partitions = self._metadata.image, self._replicas.partitions
+        unreadable = {
+            identity: f"the folder {partitions[identity].name} was removed; restart the node if no other replica leads"
+            for identity in self._replicas.removed_logs
+        }
         for folder, error in self._directory.failed.items():
             name, _, number = folder.rpartition("-")
             registration = image.partition(name, int(number)) if number.isdecimal() else None
@@ -149,7 +153,7 @@ class Repairs:
             search = CopySearch(self._copies, partition)
             if await search.can_repair(offsets):
                 raise InvalidRequestError(f"another replica has some of the {description}: wait for the repair")
-            if not _is_final(search.obstacles):
+            if not is_final(search.obstacles.values()):
                 advice = _START_NODE if Verdict.SILENT in search.obstacles.values() else "Wait for the repair"
                 raise InvalidRequestError(f"{description} may not be lost: {_describe(search.obstacles)}. {advice}")
             for source in sorted({*search.obstacles, *search.old_logs}):
@@ -206,17 +210,18 @@ class Repairs:
             if ranges and not any([await search.can_repair(offsets) for offsets, search in searches.items()]):
                 obstacles |= {offsets: search.obstacles for offsets, search in searches.items()}
                 continue
+            search = CopySearch(self._copies, partition)
             try:
-                await log_repair.repair_segment(
-                    segment.start, CopySearch(self._copies, partition).copies, RESERVE_BYTES
-                )
+                await log_repair.repair_segment(segment.start, search.copies, RESERVE_BYTES)
+            except CopyAwaitedError:
+                obstacles |= dict.fromkeys(ranges, search.obstacles)
             except UnusableCopyError as error:
                 repair.error, needs_new_log = str(error), True
             else:
                 self.repaired_segments += 1
                 repair.pause_s = POLL_S
         repair.obstacles = obstacles
-        log_repair.set_repairable(not any(map(_is_final, obstacles.values())))
+        log_repair.set_repairable(not any(is_final(sources.values()) for sources in obstacles.values()))
         await log_repair.complete_producers()
         verdicts = {verdict for sources in obstacles.values() for verdict in sources.values()}
         if needs_new_log or verdicts & {Verdict.INCOMPATIBLE, Verdict.UNUSABLE}:
@@ -266,11 +271,6 @@ class Repairs:
             if self._follower.is_following and not self._follower.is_metadata_lost:
                 for identity, error in self.unreadable_logs().items():
                     self._replicas.copy_again(identity, error)
-
-
-def _is_final(obstacles: dict[Source, Verdict]) -> bool:
-    """Return whether no later attempt can get a copy."""
-    return all(verdict is Verdict.UNUSABLE for verdict in obstacles.values())
 
 
 def _describe(obstacles: dict[Source, Verdict]) -> str:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
-from ottla.cluster.repair.copy_rules import ReplicaCopy, ReplicaState, Verdict, have_same_batches, judge
+from ottla.cluster.repair.copy_rules import ReplicaCopy, ReplicaState, Verdict, have_same_batches, is_final, judge
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -20,7 +20,7 @@ from ottla.common.node_log import get_logger
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import iter_headers
 from ottla.storage.disk_reads import read_without_blocking
-from ottla.storage.errors import DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
+from ottla.storage.errors import CopyAwaitedError, DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
 from ottla.storage.log_directory import LogKey
 from ottla.storage.log_repair import CopiedBatches
 from ottla.storage.partition_log import PartitionLog
@@ -218,7 +218,18 @@ class CopySearch:
         return [source for source in self._sources if source.is_old_log]
 
     async def copies(self, offsets: range) -> AsyncGenerator[CopiedBatches | range, None]:
-        """Yield in order the batches for these offsets, and the offsets for which no replica has sent any."""
+        """Yield in order the batches for these offsets, and the offsets for which no log has a usable copy.
+
+        Raises CopyAwaitedError if a log may still send or confirm a copy. A repair would remove the damaged log's own
+        bytes there, which may be the last intact ones: distrusted, or unreadable only for now.
+        """
+        async with aclosing(self._search(offsets)) as copies:
+            async for copy in copies:
+                if isinstance(copy, range) and not is_final(self.obstacles.values()):
+                    raise CopyAwaitedError(f"another replica may still have offset {copy.start}: wait for the repair")
+                yield copy
+
+    async def _search(self, offsets: range) -> AsyncGenerator[CopiedBatches | range, None]:
         while offsets:
             next_offset, copy = await self._next_copy(offsets)
             if copy is None:
@@ -232,9 +243,9 @@ class CopySearch:
             offsets = range(next_offset, offsets.stop)
 
     async def can_repair(self, offsets: range) -> bool:
-        """Return whether a repair would restore some of these offsets."""
+        """Return whether there is a copy of some of these offsets."""
         is_complete = True
-        async with aclosing(self.copies(offsets)) as copies:
+        async with aclosing(self._search(offsets)) as copies:
             async for copy in copies:
                 if isinstance(copy, range):
                     is_complete = False
@@ -300,6 +311,9 @@ class CopySearch:
             if not offsets:
                 break
             first, second = await self._request(source, offsets), await self._request(witness, offsets)
+            for asked, copy in (source, first), (witness, second):
+                if copy is None or copy.state.start_offset <= offsets.start == copy.next_offset < copy.state.end_offset:
+                    self.obstacles[asked] = Verdict.SILENT if copy is None else Verdict.NOT_YET
             if first is None or second is None:
                 break
             if (is_same := have_same_batches(first.batches, second.batches)) is not None:

@@ -64,6 +64,10 @@ class ReplicaManager:
         self.node_id = node_id = incarnation.node_id
         self.on_log_lost: Callbacks[()] = Callbacks()
         """Runs when a replica's log goes offline after an I/O error."""
+        self.on_log_removed: Callbacks[()] = Callbacks()
+        """Runs instead if another program has removed the log's folder."""
+        self.removed_logs: set[TopicIdPartition] = set()
+        """Those replicas. They stay offline until `failover/log_replacement` gives them a new log."""
         self.on_copy_needed: Callbacks[TopicIdPartition, str, bool] = Callbacks()
         """Runs with the arguments of `copy_again`."""
         self.on_damage: Callbacks[Partition] = Callbacks()
@@ -243,6 +247,7 @@ class ReplicaManager:
     def retire(self, identity: TopicIdPartition) -> None:
         """End a replica's role at once: it is reassigned or its topic was deleted. `delete` removes its data."""
         self._unfollow(identity)
+        self.removed_logs.discard(identity)
         partition = self.partitions.pop(identity, None)
         if partition is not None:
             del self._by_log[partition.log]
@@ -411,7 +416,9 @@ class ReplicaManager:
         opened.repair.on_damage.add(partial(self.on_damage.run, partition))
         self.partitions[identity] = partition
         self._by_log[opened] = partition
-        if opened.repair.is_needed:
+        if opened.offline is not None:
+            partition.went_offline(opened.offline)
+        elif opened.repair.is_needed:
             self.on_damage.run(partition)
 
     def _offline(self, partition: Partition) -> None:
@@ -420,12 +427,18 @@ class ReplicaManager:
         if self.partitions.get(identity) is not partition:
             # A late reader has met the closed log of a replica that was removed or replaced.
             return
+        self._unfollow(identity)
+        if self._directory.is_removed(partition.log):
+            message = "replica is offline until it is copied from another leader: its folder was removed"
+            self._lines.write(logging.ERROR, message, partition=partition.name)
+            self.removed_logs.add(identity)
+            self.on_log_removed.run()
+            return
         log.error(
             "replica is offline until this node is restarted: its disk failed",
             partition=partition.name,
             error=str(partition.offline),
         )
-        self._unfollow(identity)
         self.on_log_lost.run()
 
     def _usable(self, identity: TopicIdPartition, registration: PartitionRegistration) -> Partition | None:

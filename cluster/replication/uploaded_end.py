@@ -2,6 +2,7 @@
 
 It keeps its own records, and fills the offsets that it lacks with empty batches. The metadata lists these gaps first,
 so that readers get their records from the store. All this needs only the metadata, never the store.
+A partial copy of a compacted log continues after its purged offset in the same way.
 """
 
 from collections.abc import Sequence
@@ -45,6 +46,11 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
         _fill(partition, missing, epoch, now_ms)
         # Only committed records are uploaded or deleted.
         partition.count_as_committed(min(missing.start, missing.stop))
+    # An unclean election may choose a partial copy, which lacks records whose tombstones were beyond its end. Replicas
+    # that still have such records must end before its purged offset, and those that have copied it again must not.
+    # A download brings these offsets by itself.
+    if not remote.is_downloading:
+        _fill(partition, range(log.log_end_offset, log.purged_offset), epoch, now_ms)
     return True
 
 

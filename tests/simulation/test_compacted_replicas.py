@@ -164,3 +164,31 @@ async def test_an_in_sync_replica_leaves_the_isr_before_it_copies_again() -> Non
         await cluster.until_in_sync()
         old.went_offline(OSError("a late reader has met the closed log"))
         assert broker.lease.in_service
+
+
+async def test_a_replica_that_ends_where_an_elected_partial_copy_ends_does_not_keep_a_deleted_key() -> None:
+    async with replicated_topic((4, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=5) as cluster:
+        await compact(cluster, 1)
+        await cluster.write("old", key="deleted")
+        await cluster.write("new", key="kept")
+        end_offset = cluster.replica().log.log_end_offset
+        await cluster.kill(1)
+        await cluster.move_to(4)
+        await cluster.write(None, key="deleted")
+        await compact(cluster)
+        await cluster.move_to(4, 5)
+        partial = cluster.replica_on(5)
+        assert partial.log.purged_offset > end_offset
+        cluster.split(4, 5)
+        await cluster.write("lost", key="other")
+        await until(lambda: cluster.registration.isr == (4,), LIMIT_S, "a smaller ISR")
+        # As if the copy had only got this far.
+        partial.truncate(end_offset)
+        await cluster.change_assignment(4, 5, 1)
+        await cluster.kill(4)
+        await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
+        await cluster.change(ElectLeaders(unclean=True))
+        cluster.heal_all()
+        await cluster.start(1)
+        assert await values_on(cluster, 5, 1) == {b"kept": b"new"}
+        assert await values_on(cluster, 1, 5) == {b"kept": b"new"}

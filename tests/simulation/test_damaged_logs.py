@@ -17,7 +17,7 @@ from ottla.cluster.services.produce import PartitionBatches
 from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
-from ottla.storage.errors import LogDamagedError
+from ottla.storage.errors import LogDamagedError, LogOfflineError
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.one_partition import start
@@ -329,6 +329,68 @@ async def test_distrusted_batches_are_used_if_another_replica_has_their_neighbou
         await cluster.start(*NODES)
         await until_equal(cluster, nodes)
         assert await cluster.read() == RECORDS
+
+
+async def test_distrusted_batches_stay_until_a_silent_replica_can_confirm_them() -> None:
+    """Only node 1 has batch 5, and only node 3 has its neighbours."""
+    async with replicated_topic(NODES) as cluster:
+        await cluster.fill(range(30))
+        await cluster.until_in_sync()
+        await cluster.node(3).leave()
+        for node_id, numbers in ((1, (3, 7)), (2, (4, 5, 6)), (3, (5,))):
+            for number in numbers:
+                flip(cluster, node_id, number)
+        problems = await scrub_all(cluster)
+        assert "node 3 does not answer" in problems[0]
+        await cluster.start(3)
+        assert await scrub_all(cluster) == []
+        await until_equal(cluster)
+        assert await cluster.read() == RECORDS
+
+
+async def remove_folder(cluster: ReplicatedTopic, node_id: int) -> None:
+    """Remove the folder of a running replica, which notices that at its next checkpoint."""
+    replica = cluster.replica_on(node_id)
+    await cluster.node(node_id).disk.remove(f"{TOPIC}-0")
+    with pytest.raises(LogOfflineError) as raised:
+        await replica.log.checkpoint()
+    replica.went_offline(raised.value)
+
+
+@pytest.mark.parametrize("node_id", [1, 2], ids=["leader", "follower"])
+async def test_a_log_whose_folder_is_removed_is_copied_again_while_its_node_serves(node_id: int) -> None:
+    async with replicated_topic(NODES, SMALL) as cluster:
+        await cluster.fill(range(30))
+        disk, was_eligible = cluster.node(node_id).disk, []
+
+        def note_new_log(_step: str) -> None:
+            if disk.exists(f"{TOPIC}-0"):
+                was_eligible.append(node_id in (*cluster.registration.isr, *cluster.registration.elr))
+
+        await remove_folder(cluster, node_id)
+        disk.on_step = note_new_log
+        await until(lambda: was_eligible, 2, "a new log")
+        assert not was_eligible[0]
+        await until_equal(cluster)
+        assert cluster.node(node_id).serves
+        await cluster.move_to(node_id, 3 - node_id, 3)
+        assert await cluster.read() == RECORDS
+
+
+async def test_the_only_replica_gets_no_empty_log_when_its_folder_is_removed() -> None:
+    async with replicated_topic((1,), SMALL) as cluster:
+        await cluster.fill(range(30))
+        await remove_folder(cluster, 1)
+        await asyncio.sleep(30)
+        assert cluster.node(1).serves
+        assert not cluster.node(1).disk.exists(f"{TOPIC}-0")
+        bootstrap = connect_clients(cluster)
+        assert f"the folder {TOPIC}-0 was removed" in str((await check_cluster(bootstrap)).problems)
+        async with Admin(bootstrap) as admin:
+            await admin.delete_topic(TOPIC)
+        await until(lambda: not broker_of(cluster, 1).replicas.removed_logs, LIMIT_S, "the deletion")
+        await asyncio.sleep(1)
+        assert not broker_of(cluster, 1).replicas.has_unreadable_logs
 
 
 async def test_compacted_logs_with_a_transaction_repair_each_other_in_several_segments() -> None:

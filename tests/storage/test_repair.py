@@ -387,14 +387,15 @@ async def test_a_removed_segment_that_was_empty_at_the_checkpoint_is_a_lost_end(
     assert (log.log_end_offset, log.lost_end) == (14, True)
 
 
-@pytest.mark.parametrize("then", ["nothing", "a restart", "a truncation", "a lost end"])
-async def test_the_batches_between_two_damaged_ones_are_distrusted(then: str) -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("then", ["nothing", "a truncation", "a lost end"])
+async def test_the_batches_between_two_damaged_ones_are_distrusted(then: str, restarts: bool) -> None:
     """A misdirected write has replaced offset 11 with a valid batch of another log."""
     intact, log = await plain_log(), await plain_log()
     disk, path = disk_of(log), log.segments[-1].path
     disk.patch(path, SIZE - 4, b"torn" + batch(b"xx", base_offset=11, leader_epoch=2))
     disk.flip_bit(path, (3 if then == "a lost end" else 2) * SIZE + 65)
-    if then in ("a restart", "a lost end"):
+    if then == "a lost end":
         log = restart(log)
     else:
         await scrub(log)
@@ -402,7 +403,11 @@ async def test_the_batches_between_two_damaged_ones_are_distrusted(then: str) ->
         log.truncate_to(12)
     damaged = range(10, 12 if then == "a truncation" else 13)
     assert (log.repair.damaged_offsets(), unreadable_offsets(log, intact)) == ([damaged], list(damaged))
-    await log.repair.check_segments(0)
+    for _ in range(2):
+        await log.checkpoint()
+        log = restart(log) if restarts else log
+        assert log.repair.damaged_offsets() == await scrub(log) == [damaged]
+    assert (await log.repair.read_damaged(11)).distrusted_batches, "a second log could not confirm them"
     await log.repair.repair_segment(10, copies_from(intact), 0)
     assert batches_of(log) == batches_of(intact)[: log.log_end_offset]
 
