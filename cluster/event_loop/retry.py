@@ -58,19 +58,27 @@ async def timeout_on_change(target: Callable[[], object], interval_s: float) -> 
 
     A fixed timeout would discard every answer of a target that is only slow, and send it the same work again.
     """
-    loop, first_target = asyncio.get_running_loop(), target()
-    timer: asyncio.TimerHandle
     async with asyncio.timeout(None) as timeout:
-
-        def check_target() -> None:
-            nonlocal timer
-            if target() == first_target:
-                timer = loop.call_later(interval_s, check_target)
-            else:
-                timeout.reschedule(loop.time())
-
-        timer = loop.call_later(interval_s, check_target)
+        watch = _TargetWatch(target, interval_s, timeout)
         try:
             yield
         finally:
-            timer.cancel()
+            watch.timer.cancel()
+
+
+class _TargetWatch:
+    """Ends a timeout when the target has changed. A closure would refer to itself, and keep its task in memory."""
+
+    def __init__(self, target: Callable[[], object], interval_s: float, timeout: asyncio.Timeout) -> None:
+        self._target = target
+        self._first_target = target()
+        self._interval_s = interval_s
+        self._timeout = timeout
+        self.timer = asyncio.get_running_loop().call_later(interval_s, self._check_target)
+
+    def _check_target(self) -> None:
+        loop = asyncio.get_running_loop()
+        if self._target() == self._first_target:
+            self.timer = loop.call_later(self._interval_s, self._check_target)
+        else:
+            self._timeout.reschedule(loop.time())

@@ -256,22 +256,25 @@ def _unfence(draft: Draft, broker: BrokerRegistration) -> None:
     update_partitions(draft, broker.node_id)
 
 
-def update_partitions(draft: Draft, node_id: int, in_use: Container[tuple[UUID, int]] = ()) -> LeadersRebalanced:
+def update_partitions(
+    draft: Draft, node_id: int, in_use: Container[tuple[UUID, int]] = (), others: Collection[int] = ()
+) -> LeadersRebalanced:
     """Apply a broker's new state to its partitions, a limited number at a time, because the nodes answer no requests
     while they apply the changes. The rules are those of partition_change: a broker that is no longer eligible loses
     ISR memberships and leaderships; one that is eligible gets the partitions that wait for it.
 
     Partitions that need another leader come first, since clients cannot use them until then. If they exceed one log
     entry, those in use get an entry of their own before the others, so that it is applied at once.
+    `others` were fenced together with this broker.
     """
-    urgent = []
+    urgent, down = [], {node_id, *others}
     if node_id in draft.eligible:
         affected = _partitions_where(draft, lambda partition: not partition.isr and node_id in partition.replicas)
     else:
-        affected = _partitions_where(draft, lambda partition: partition.leader == node_id)
+        affected = _partitions_where(draft, lambda partition: partition.leader in down)
         if len(affected) <= MAX_PARTITIONS_PER_STEP:
             affected += _partitions_where(
-                draft, lambda partition: node_id in partition.isr and partition.leader != node_id
+                draft, lambda partition: not down.isdisjoint(partition.isr) and partition.leader not in down
             )
         else:
             urgent = [(topic_id, number, state) for topic_id, number, state in affected if (topic_id, number) in in_use]
@@ -309,7 +312,7 @@ def fence(draft: Draft, request: FenceBroker) -> ControllerResult:
             draft.emit(_change(broker, fenced=True))
     if not draft.records:
         return draft.result(LeadersRebalanced(moved=0))
-    return draft.result(update_partitions(draft, request.node_id, request.in_use))
+    return draft.result(update_partitions(draft, request.node_id, request.in_use, request.others))
 
 
 def settle(draft: Draft, request: SettleBroker) -> ControllerResult:

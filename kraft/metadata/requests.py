@@ -328,7 +328,7 @@ class FenceBroker(_Request, frozen=True, tag="fence"):
     in_use: frozenset[tuple[UUID, int]] = frozenset()
     """Topic id and number of the partitions that get another leader before all others."""
     others: Mapping[int, int] = {}
-    """Node ids and broker epochs of further brokers to fence in the same log entry. Each needs a SettleBroker."""
+    """Node ids and broker epochs of further brokers to fence in the same log entry."""
 
 
 class SettleBroker(_Request, frozen=True, tag="settle"):

@@ -64,9 +64,10 @@ def test_an_eligible_replica_that_has_not_restarted_leads_at_once() -> None:
 def test_replicas_that_are_fenced_together_stay_eligible(min_isr: str) -> None:
     lab = Lab(3)
     lab.create("t", (1, 2, 3), configs={"min.insync.replicas": min_isr})
+    lab.create("others", (2, 3))
     others = {2: lab.epoch(2), 3: lab.epoch(3)}
     lab.call(FenceBroker(node_id=1, broker_epoch=lab.epoch(1), others=others), replies.LeadersRebalanced)
-    assert lab.partition("t").elr == (1, 2, 3)
+    assert (lab.partition("t").elr, lab.partition("others").elr) == ((1, 2, 3), (2, 3))
 
 
 @pytest.mark.parametrize(

@@ -109,6 +109,10 @@ async def test_a_follower_with_old_metadata_lets_no_reader_skip_uploaded_records
         )
 
 
+def is_led_by(cluster: BackedUpCluster, node_id: int) -> bool:
+    return cluster.broker.image.topics_by_name[TOPIC].partitions[0].leader == node_id
+
+
 async def lose_metadata(cluster: BackedUpCluster, known: int) -> None:
     """Node 3 has missed the uploads from the offset `known` to 100, and the other nodes are down."""
     await cluster.fill(range(known))
@@ -131,6 +135,8 @@ async def test_a_recovery_of_the_quorum_keeps_the_tiered_records(replicas: tuple
         await lose_metadata(cluster, known)
         operator = LostMetadata(cluster)
         await operator.recover(3)
+        # Otherwise a replica that returns in time would win the election with its longer log.
+        await until(lambda: 3 not in replicas or is_led_by(cluster, 3), LIMIT_S, "a leader")
         await operator.join(1, 2)
         # The survivor lacks the record of the open transaction, which only a restore point has.
         assert await cluster.write("new") == (100 if 3 in replicas else 101)
