@@ -174,6 +174,8 @@ class QuorumController:
         """
         self.compare_logs: Callable[[Collection[tuple[str, int]]], Awaitable[tuple[ComparedLogs, ...]]] | None = None
         """Asks the replicas of these partitions for their logs. Without it, every unclean election is refused."""
+        self.registering: list[int] = []
+        """The nodes whose registrations wait until no partition relies on their previous processes."""
         self.bootstrap = Bootstrap()
         """The first request in a new cluster."""
         self._node_id = driver.node_id
@@ -224,7 +226,7 @@ class QuorumController:
         """Return the brokers whose processes are known to run and are not stopping, even if they are still fenced."""
         brokers = self._metadata.image.brokers
         leaving = {node_id for node_id, broker in brokers.items() if broker.in_controlled_shutdown}
-        return set(self._leases.heard) - leaving - set(self._peers.dead)
+        return (set(self._leases.heard) - leaving - set(self._peers.dead)).union(self.registering)
 
     def peer_unreachable(self, _node_id: int) -> None:
         """Wake the controller after a probe has found a node's process gone."""
@@ -238,7 +240,7 @@ class QuorumController:
         """
         try:
             if isinstance(request, RegisterBrokerRequest):
-                await self._fence_previous_incarnation(request)
+                await self._prepare_registration(request)
             elif isinstance(request, ElectLeaders) and request.unclean and self.active:
                 # The caller may have applied entries that this node has not yet.
                 await self._driver.read()
@@ -364,6 +366,9 @@ class QuorumController:
         self._deaths.note_expired(self._active_image(), expired)
         if self._deaths.to_fence(self._active_image(), self._peers.dead, self._leases.unheard):
             await self._settling_applied()
+            # Without a majority, the entry would be committed only after an outage. It would then end a broker's
+            # eligibility although the others were down, too.
+            await self._driver.read()
         # A heartbeat may have arrived meanwhile.
         image = self._active_image()
         if not (causes := self._deaths.to_fence(image, self._peers.dead, self._leases.unheard)):
@@ -389,6 +394,13 @@ class QuorumController:
             if isinstance(answer.reply, LeadersRebalanced) and answer.reply.moved:
                 log.warning("leaderships move off degraded brokers", moved=answer.reply.moved)
                 self._wake.set()
+
+    async def _prepare_registration(self, request: RegisterBrokerRequest) -> None:
+        self.registering.append(request.node_id)
+        try:
+            await self._fence_previous_incarnation(request)
+        finally:
+            self.registering.remove(request.node_id)
 
     async def _fence_previous_incarnation(self, request: RegisterBrokerRequest) -> None:
         """Wait until the previous process of a restarted broker is fenced: the new one holds the lock of the data

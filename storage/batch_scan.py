@@ -10,6 +10,8 @@ SCAN_BYTES = 1024 * 1024
 SEEK_BYTES = 8 * 1024
 OFFSET_LEAP_MAX = 2**40
 """A batch found after damage is accepted only if its offset is at most this far ahead."""
+LENGTH_END = 12
+"""A batch begins with its base offset and its length, which is never zero."""
 MAGIC_AT = 16
 SECTOR_BYTES = 512
 """A disk stores at least so many aligned bytes together."""
@@ -61,13 +63,21 @@ def valid_batch_from(file: DiskFile, position: int, stop: int, *, first_offset: 
     return None
 
 
-def has_blank_sector(file: DiskFile, position: int, stop: int) -> bool:
-    """Return whether one sector has only zeros within [position, stop), as if it was never written. Raises OSError."""
-    for origin in range(position - position % SECTOR_BYTES, stop, SCAN_BYTES):
-        window = bytes(file.read(origin, min(SCAN_BYTES, stop - origin)))
-        for at in range(0, len(window), SECTOR_BYTES):
-            if not window[max(at, position - origin) : at + SECTOR_BYTES].strip(b"\0"):
-                return True
+def has_blank_sector(file: DiskFile, position: int, stop: int, base_offset: int) -> bool:
+    """Return whether the damaged bytes [position, stop) look as if a sector was never written. Raises OSError.
+
+    Such a sector has only zeros, from its beginning or from the end of the synced bytes on. A batch with `base_offset`
+    should begin at `position`, and its first few bytes are zeros in an intact file, too.
+    """
+    first_end = position - position % SECTOR_BYTES + SECTOR_BYTES
+    head = bytes(file.read(position, first_end - position))
+    if not any(head) and (len(head) >= LENGTH_END or any(base_offset.to_bytes(8)[: len(head)])):
+        return True
+    blank = bytes(SECTOR_BYTES)
+    for origin in range(first_end, stop, SCAN_BYTES):
+        window = file.read(origin, min(SCAN_BYTES, stop - origin) + SECTOR_BYTES - 1)
+        if any(window[at : at + SECTOR_BYTES] == blank for at in range(0, len(window), SECTOR_BYTES)):
+            return True
     return False
 
 

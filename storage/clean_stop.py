@@ -22,7 +22,7 @@ class CleanStop(NamedTuple):
     """The state in which a process has left its logs."""
 
     broker_epoch: int
-    """The epoch of that process; -1 if it was not registered."""
+    """The epoch of the last process that was registered; -1 if it is unknown."""
     ends: Mapping[tuple[str, int], int]
     """The end offsets of its logs, by topic id and partition."""
 

@@ -441,7 +441,7 @@ class LogDirectory:
 
     async def close(self, *, clean: bool = True, broker_epoch: int = -1) -> None:
         """Close every log and, if all succeeded, mark the shutdown as clean, so that the next start needs no
-        recovery. `broker_epoch` is that of this process.
+        recovery. `broker_epoch` is that of this process; -1 if it has not registered, and so has changed no log.
         """
         try:
             slots = asyncio.Semaphore(MAX_CONCURRENT_CLOSES)
@@ -450,7 +450,8 @@ class LogDirectory:
                     group.create_task(self._close_log(log, clean, slots)) for log in [*self.logs.values(), *self._extra]
                 ]
             if clean and all(task.result() for task in closing):
-                await clean_stop.write(self.disk, CleanStop(broker_epoch, self._log_ends()))
+                content = self.clean_stop if broker_epoch < 0 else CleanStop(broker_epoch, self._log_ends())
+                await clean_stop.write(self.disk, content)
         except OSError as error:
             raise DataDirectoryError(f"the clean shutdown could not be recorded: {error}") from error
         finally:

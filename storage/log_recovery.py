@@ -83,7 +83,7 @@ class _Recovery(msgspec.Struct):
         """Return whether a power cut explains damaged bytes. Raises OSError."""
         synced_offset = max(self.recovery_point, self.synced_offset)
         is_unsynced = damaged.start_offset >= synced_offset and damaged.reason != UNREADABLE
-        return is_unsynced and has_blank_sector(segment.file, damaged.position, damaged.stop)
+        return is_unsynced and has_blank_sector(segment.file, damaged.position, damaged.stop, damaged.start_offset)
 
     def report(self, damage: str) -> None:
         """Note damage for the operator. Raises LogDamagedError unless the log is repairable."""

@@ -244,9 +244,11 @@ class LeaderlessWatch:
     def _must_wait(self, partition: LeaderlessPartition, logs: Logs, silent: Collection[int], wait_ms: int) -> bool:
         """Return whether a partition gets no leader from these answers yet. Logs the reason whenever it changes."""
         state, now_s = self._waits[partition.topic_id, partition.number], asyncio.get_running_loop().time()
-        if not partition.has_candidate(readable_logs(logs)):
+        # The time that the controller itself needs for a registration is not the replica's delay.
+        is_registering = any(replica in self._controller.registering for replica in silent)
+        if not partition.has_candidate([*readable_logs(logs), *silent]):
             state.candidate_since_s = None
-        elif state.candidate_since_s is None:
+        elif state.candidate_since_s is None or is_registering:
             state.candidate_since_s = now_s
         waited_s = 0 if state.candidate_since_s is None else now_s - state.candidate_since_s
         wait = find_wait(partition, logs, silent, waited_s * 1000, wait_ms)

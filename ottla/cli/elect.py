@@ -27,7 +27,7 @@ def elect(
         bool,
         typer.Option(
             "--unclean",
-            help="Elect any live replica for partitions without a leader, even if it lacks acknowledged records. THESE "
+            help="Elect the running replica with the most complete log, even if it lacks acknowledged records. THESE "
             "RECORDS ARE LOST.",
         ),
     ] = False,

@@ -13,6 +13,7 @@ from ottla.v1 import admin_pb2 as pb
 POLL_S = 0.25
 SILENT_MAX_S = 60.0
 """A node may restart during a scrub, and then continues it."""
+REOPEN = "if no other replica leads, correct the cause and restart the node"
 REPAIR_WAIT_S = 30.0
 
 
@@ -37,7 +38,7 @@ class DamageSurvey(NamedTuple):
         ]
         named = set(map(_place, lost))
         problems += [_being_repaired(node, damaged) for node, damaged in self.ranges if _place(damaged) not in named]
-        problems += [f"node {node_id} cannot open a log: {error}" for node_id, error in self.unreadable_logs]
+        problems += [f"node {node_id} cannot open a log: {error}; {REOPEN}" for node_id, error in self.unreadable_logs]
         if self.silent:
             problems.append(f"node {', '.join(map(str, self.silent))} did not say whether its logs are intact")
         return problems

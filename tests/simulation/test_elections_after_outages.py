@@ -14,9 +14,11 @@ from ottla.cluster.replication import applied_metadata, high_watermarks
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.produce import PartitionBatches
 from ottla.kraft.metadata.replies import LeadersElected
-from ottla.kraft.metadata.requests import ElectLeaders
+from ottla.kraft.metadata.requests import ElectLeaders, RegisterBrokerRequest
+from ottla.kraft.quorum_controller import QuorumController
 from ottla.lab.disk import SimDisk, SimFile
 from ottla.lab.sim_cluster import until
+from ottla.records.batch import iter_headers
 from ottla.storage import log_checkpoint
 from ottla.storage.batch_scan import SECTOR_BYTES
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
@@ -133,6 +135,51 @@ async def test_two_replicas_elect_a_leader_while_the_third_machine_stays_off(
         await start_without(cluster, off)
         await until(lambda: len(cluster.registration.isr) == 2 and off not in cluster.registration.isr, 5, "the ISR")
         assert (await cluster.read(), cluster.registration.unclean_epoch) == (numbered(RECORDS), 0)
+
+
+@pytest.mark.parametrize("returns", [0, 1])
+async def test_a_controller_without_a_majority_ends_no_eligibility(returns: int) -> None:
+    """The other nodes die together, and the controller a little later."""
+    async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.fill(RECORDS)
+        controller = controller_id(cluster) or 0
+        others = [node_id for node_id in cluster.ids if node_id != controller]
+        await cluster.cut_power(*others)
+        await asyncio.sleep(2)
+        await cluster.cut_power(controller)
+        await start_without(cluster, others[1 - returns])
+        await until(lambda: set(cluster.registration.isr) == {controller, others[returns]}, 5, "the ISR")
+
+
+async def test_a_start_without_a_quorum_keeps_the_proof_of_a_clean_stop() -> None:
+    async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.fill(RECORDS)
+        for node in cluster.nodes:
+            await node.leave()
+        cluster.node(2).start()
+        await asyncio.sleep(3)
+        await cluster.node(2).leave()
+        await start_without(cluster, 3)
+        await until(lambda: cluster.registration.leader == 2, 5, "the election")
+
+
+async def test_an_election_waits_for_a_replica_whose_registration_takes_long(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With thousands of partitions, the previous process leaves its ISRs in many log entries."""
+    fence = QuorumController._fence_previous_incarnation
+
+    async def slowly(controller: QuorumController, request: RegisterBrokerRequest) -> None:
+        await fence(controller, request)
+        await asyncio.sleep(4 if request.node_id == 1 else 0)
+
+    configs = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
+    async with replicated_topic((1, 2), configs) as cluster:
+        await cluster.kill(2)
+        await cluster.fill(RECORDS)
+        await cluster.cut_power(1, 3)
+        monkeypatch.setattr(QuorumController, "_fence_previous_incarnation", slowly)
+        await cluster.start(1, 2, 3)
+        await cluster.until_in_sync()
+        assert await cluster.read() == numbered(RECORDS)
 
 
 @pytest.mark.parametrize("change", ["shorter log", "crash before the clean stop"])
@@ -281,6 +328,19 @@ async def test_the_records_after_a_hole_become_a_stray_log_if_no_other_log_was_c
         await cluster.start(1)
         await cluster.write("later")
         assert len(cluster.folders(1, "-stray")) == 1
+
+
+async def test_the_leading_zeros_of_a_batch_are_no_hole() -> None:
+    async with replicated_topic((1,), nodes=1) as cluster:
+        await cluster.fill(range(300))
+        await cluster.cut_power(1)
+        disk, (path,) = cluster.node(1).disk, cluster.segment_paths(1)
+        positions = [at for at, _ in iter_headers(disk.read_file(path))]
+        position = max(at for at in positions[:-1] if at % SECTOR_BYTES >= SECTOR_BYTES - 6)
+        disk.flip_bit(path, position + 30)
+        await cluster.start(1)
+        await until(lambda: cluster.registration.leader == 1, LIMIT_S, "the election")
+        assert cluster.replica_on(1).log.log_end_offset == 300
 
 
 async def test_a_hole_below_the_stored_high_watermark_is_damage() -> None:
