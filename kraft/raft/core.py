@@ -59,6 +59,7 @@ class Core:
         self.fast_retry_until_ms = now_ms
         self.election_deadline_ms = self._first_election_ms(now_ms)
         self.votes: dict[int, bool] = {}
+        self.campaign_started_ms = now_ms
         self.campaign_is_transfer = False
         # A pre-candidate whose election in this term has timed out keeps the votes: slow voters may still decide it.
         self.earlier_votes: dict[int, bool] = {}

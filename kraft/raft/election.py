@@ -107,7 +107,9 @@ def start_election(core: Core, now_ms: int, cause: str, *, transfer: bool) -> No
 def hard_state_saved(core: Core, now_ms: int) -> None:
     """Count a candidate's own vote once it is durable. The election timeout begins when a vote can be sent."""
     if core.vote is not None and core.role is not Role.LEADER and now_ms >= core.fast_retry_until_ms:
-        core.election_deadline_ms = max(core.election_deadline_ms, now_ms + core.config.election_timeout_ms)
+        # The voters may need as long to store their votes as the candidate did. A new term would void these votes.
+        sync_ms = now_ms - core.campaign_started_ms if core.role is Role.CANDIDATE else 0
+        core.election_deadline_ms = max(core.election_deadline_ms, now_ms + sync_ms + core.config.election_timeout_ms)
     if core.role is Role.CANDIDATE and core.hard_state_is_durable and not core.votes.get(core.node_id):
         core.votes[core.node_id] = True
         _count_votes(core, now_ms)

@@ -53,6 +53,7 @@ def become_candidate(core: Core, now_ms: int, cause: str, *, transfer: bool) -> 
     core.set_vote(core.node_id)
     core.votes = {}
     core.earlier_votes = {}
+    core.campaign_started_ms = now_ms
     core.campaign_is_transfer = transfer
     core.election_deadline_ms = now_ms + retry_timeout(core, now_ms, pre_vote=False)
     core.leadership_changed(now_ms, cause)

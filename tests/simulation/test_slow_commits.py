@@ -83,6 +83,14 @@ async def test_a_leader_is_not_blamed_for_the_slow_disks_of_all_its_followers() 
         assert (cluster.registration.partition_epoch, cluster.broker.lease.health.degradations) == (0, ())
 
 
+@pytest.mark.parametrize("sync_s", [1.2, 2.5])
+async def test_a_controller_is_elected_after_a_restart_of_all_nodes(sync_s: float) -> None:
+    async with slow_cluster(sync_s) as cluster:
+        await cluster.cut_power(1, 2, 3)
+        cluster.start_all()
+        await until(lambda: any(broker.controller.active for broker in cluster.brokers()), 12 * sync_s, "a controller")
+
+
 async def test_a_restarted_node_rejoins_the_isr() -> None:
     async with slow_cluster(2.5) as cluster:
         follower = max(broker.node_id for broker in cluster.brokers() if not broker.controller.active)

@@ -1,5 +1,7 @@
 """A busy machine causes no elections, and a leader still steps down before a voter may start one."""
 
+import pytest
+
 from ottla.kraft.raft.election_timeout import GRACE_MS, HELD_UP_MS, min_election_timeout_ms
 from ottla.kraft.raft.messages import AppendEntriesResponse, PreVote, RequestVoteResponse
 from ottla.kraft.raft.ready import Role
@@ -97,3 +99,14 @@ def test_a_voter_with_a_slow_disk_starts_no_election_before_its_vote_can_arrive(
     bench.now_ms = bench.node.next_deadline() - 1
     bench.persist()
     assert not only(bench.sleep(ELECTION_TIMEOUT_MS - 1), PreVote)
+
+
+@pytest.mark.parametrize("sync_ms", [0, 5 * ELECTION_TIMEOUT_MS])
+def test_a_candidate_gives_the_voters_the_time_that_its_own_vote_took(sync_ms: int) -> None:
+    bench = Bench()
+    bench.auto_persist = False
+    bench.stand()
+    bench.sleep(sync_ms)
+    bench.persist()
+    assert not only(bench.sleep(sync_ms + ELECTION_TIMEOUT_MS - 1), PreVote)
+    assert only(bench.sleep(ELECTION_TIMEOUT_MS), PreVote)
