@@ -9,7 +9,7 @@ from typing import NamedTuple
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import BrokerError
-from ottla.client.maintenance.shared_hosts import placed_partitions, shared_host_warnings
+from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
 from ottla.client.producer import Producer
 from ottla.client.repair import damage_in, describe_log_dirs
 from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
@@ -140,14 +140,7 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
         problems.append(f"the disk of node {', '.join(full)} is full")
     for broker in cluster.brokers:
         problems += [f"node {broker.node_id} is degraded: {fault.description}" for fault in broker.degradations]
-    wrong = [str(broker.node_id) for broker in cluster.brokers if broker.clock_off_ms]
-    if len(wrong) > 1 and all(broker.clock_off_ms or broker.fenced for broker in cluster.brokers):
-        problems.append(
-            f"no majority of the hosts agrees on the time, so nothing expires by age: compare the clocks of node "
-            f"{', '.join(wrong)}, and correct the wrong ones"
-        )
-    elif wrong:
-        problems.append(f"the clock of node {', '.join(wrong)} differs from the others'")
+    problems += _clock_problems(cluster.brokers)
     partitions = [
         (f"{topic.name}-{partition.partition}", partition) for topic in topics for partition in topic.partitions
     ]
@@ -160,6 +153,26 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     problems += [f"there is no leader for {_name_list(names)} ({remedy})" for remedy, names in leaderless.items()]
     if behind:
         problems.append(f"a replica is missing in {_name_list(behind)}")
+    return problems
+
+
+def _clock_problems(brokers: Sequence[pb.Broker]) -> list[str]:
+    problems = []
+    wrong = [str(broker.node_id) for broker in brokers if broker.clock_off_ms]
+    if len(wrong) > 1 and all(broker.clock_off_ms or broker.fenced for broker in brokers):
+        problems.append(
+            f"no majority of the hosts agrees on the time, so nothing expires by age: compare the clocks of node "
+            f"{', '.join(wrong)}, and correct the wrong ones"
+        )
+    elif wrong:
+        problems.append(f"the clock of node {', '.join(wrong)} differs from the others'")
+    hosts = hosts_of(brokers)
+    serving_hosts = hosts.count(broker.node_id for broker in brokers if not broker.fenced)
+    if serving_hosts == 1 < hosts.count(broker.node_id for broker in brokers):
+        problems.append(
+            "only one host serves, so no majority confirms the time: until another host returns, nothing expires by "
+            "age on a node that has restarted or whose clock was set"
+        )
     return problems
 
 

@@ -290,6 +290,17 @@ async def test_a_start_with_a_wrong_clock_and_without_a_quorum_does_not_age_the_
         assert starts(cluster) == {0}
 
 
+async def test_the_middle_one_of_three_different_clocks_expires_nothing() -> None:
+    async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.fill(range(10))
+        cluster.node(1).clock_off_ms = 8 * DAY_MS
+        cluster.node(3).clock_off_ms = 30 * DAY_MS
+        await asyncio.sleep(5.0)
+        assert not any(map(agrees, cluster.brokers()))
+        assert await cluster.read() == numbered(range(10))
+        assert "nothing expires by age" in "; ".join((await check_cluster(connect_clients(cluster))).problems)
+
+
 class UnevenHosts(ReplicatedTopic):
     """Nodes 1, 4 and 5 share a host."""
 
@@ -317,4 +328,19 @@ async def test_a_host_with_most_of_the_nodes_does_not_outvote_the_others(down: t
     assert {broker.node_id for broker in cluster.brokers() if agrees(broker)} == (set() if down else {2, 3})
     assert await cluster.read() == numbered(range(10))
     assert problem in "; ".join((await check_cluster(connect_clients(cluster))).problems)
+    await cluster.stop()
+
+
+async def test_the_check_says_that_the_last_running_host_may_expire_nothing() -> None:
+    cluster = UnevenHosts(1, 5)
+    for node in cluster.nodes:
+        node.voters = (1, 4, 5)
+    cluster.start_all()
+    await until(lambda: all(node.serves for node in cluster.nodes), 30.0, "all nodes")
+    await cluster.kill(2, 3)
+    await asyncio.sleep(FRESH_MS / 1000)
+    await cluster.node(4).leave()
+    await cluster.start(4)
+    assert {broker.node_id for broker in cluster.brokers() if agrees(broker)} == {1, 5}
+    assert "nothing expires by age" in "; ".join((await check_cluster(connect_clients(cluster))).problems)
     await cluster.stop()

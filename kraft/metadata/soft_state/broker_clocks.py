@@ -56,13 +56,13 @@ class BrokerClocks:
         if len(by_host) <= 1:
             return Comparison(-1, {}, alone=False)
         ordered = sorted(map(median_low, by_host.values()))
-        low, high = ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
-        if high - low >= SKEW_MAX_MS:
-            # There is no majority: if two clocks differ, either or both may be wrong.
+        half = len(ordered) // 2
+        if all(high - low >= SKEW_MAX_MS for low, high in zip(ordered, ordered[half:], strict=False)):
+            # At most half of the hosts agree with each other, so any clock may be wrong, also the middle one.
             first, last = ordered[0], ordered[-1]
             off = {node_id: max(offset - first, offset - last, key=abs) for node_id, offset in clocks.items()}
             return Comparison(-1, off, alone=False)
-        median = (low + high) // 2
+        median = (ordered[(len(ordered) - 1) // 2] + ordered[half]) // 2
         off = {node_id: offset - median for node_id, offset in clocks.items()}
         wrong = {node_id: by for node_id, by in off.items() if abs(by) >= SKEW_MAX_MS}
         return Comparison(median + now_ms, wrong, alone=False)

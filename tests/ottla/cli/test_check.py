@@ -59,6 +59,10 @@ def test_all_problems_are_listed_by_severity() -> None:
         "node 2 does not serve",
         "the disk of node 2 is full",
         "the clock of node 1 differs from the others'",
+        (
+            "only one host serves, so no majority confirms the time: until another host returns, nothing expires by "
+            "age on a node that has restarted or whose clock was set"
+        ),
         "there is no leader for t-1 (waiting for node 2, which has all records)",
         "there is no leader for t-3 (every replica may lack records: waiting for node 2, which may have the most)",
         "there is no leader for t-4 (every replica may lack records: it needs `ottla topics elect --unclean`)",
