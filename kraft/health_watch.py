@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Mapping
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
 from ottla.kraft.driver import RaftDriver
-from ottla.kraft.metadata.degradation import HEALTHY, SLOW_BROKER, Health, Reason
+from ottla.kraft.metadata.degradation import HEALTHY, Health, Reason
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata.requests import BrokerHeartbeat
@@ -92,13 +92,13 @@ class HealthWatch:
                 log.info("broker has recovered", broker=fault.node_id, reason=fault.reason.value)
 
     def _step_aside_if_slow(self, live: frozenset[int], now_ms: int) -> None:
-        """Transfer the quorum's leadership once the voters know why, if they can commit without the slow ones."""
-        slow, voters = self.health.present().brokers(SLOW_BROKER), self._driver.node.membership.voters
-        if self._driver.node_id not in slow or now_ms < self._next_transfer_ms:
+        """Transfer the quorum's leadership to a better voter, once all such voters know why."""
+        if now_ms < self._next_transfer_ms:
             return
-        healthy = (voters & live) - slow
-        if len(healthy) > len(voters) // 2 and healthy <= self._informed:
+        voters = self._driver.node.membership.voters
+        successors = self.health.present().better_controllers(self._driver.node_id, voters, live)
+        if successors and successors <= self._informed:
             self._next_transfer_ms = now_ms + TRANSFER_EVERY_MS
-            log.warning("transferring the quorum's leadership: this node is slow")
-            self._driver.avoid_as_leaders(slow)
+            log.warning("transferring the quorum's leadership: this node or its links are slow")
+            self._driver.avoid_as_leaders(voters - successors)
             self._driver.give_up_leadership()

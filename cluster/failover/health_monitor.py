@@ -153,12 +153,13 @@ class HealthMonitor:
         late_replicas = self._late_replicas
         while True:
             await asyncio.sleep(SAMPLE_MS / 1000)
+            connecting = self._replicas.connecting_followers()
             async for partition in in_slices(list(self._replicas.partitions.values()), PARTITIONS_PER_STEP):
                 if isinstance(state := partition.role, LeaderState):
                     end_offset = partition.log.log_end_offset
                     if state.high_watermark < end_offset or len(state.isr) < len(state.replicas):
                         late_replicas.note_partition(
-                            partition.identity, state, end_offset, has_waiters=partition.has_waiters
+                            partition.identity, state, end_offset, connecting, has_waiters=partition.has_waiters
                         )
             brokers = self._metadata.image.brokers
             late_replicas.end_sample([node_id for node_id, broker in brokers.items() if broker.eligible])

@@ -38,8 +38,21 @@ class LateReplicas:
         self._holding_up: set[int] = set()
         self._recent: deque[set[int]] = deque(maxlen=RECENT_SAMPLES)
 
-    def note_partition(self, identity: Hashable, state: LeaderState, log_end_offset: int, *, has_waiters: bool) -> None:
-        """Add a partition to the sample. `has_waiters` says whether a request waits for its high watermark."""
+    def note_partition(
+        self,
+        identity: Hashable,
+        state: LeaderState,
+        log_end_offset: int,
+        connecting: Container[int],
+        *,
+        has_waiters: bool,
+    ) -> None:
+        """Add a partition to the sample.
+
+        Args:
+            connecting: The followers that try to subscribe, but whose subscriptions have not arrived.
+            has_waiters: Whether a request waits for the partition's high watermark.
+        """
         for replica in state.replicas:
             if replica == state.node_id:
                 end_offset, due_offset = state.own_end_offset, log_end_offset
@@ -51,9 +64,12 @@ class LateReplicas:
                     continue
                 # A follower that catches up, or is throttled, only has to store what it was sent.
                 end_offset, due_offset = max(progress.end_offset, 0), progress.sent_offset
-                holds_up = replica in state.isr_state.maximal or not state.has_enough_replicas
-                if holds_up and (has_waiters or not state.has_enough_replicas):
-                    # Without a connection, it was sent nothing.
+                is_member = replica in state.isr_state.maximal
+                holds_up = is_member or not state.has_enough_replicas
+                is_needed = holds_up and (has_waiters or not state.has_enough_replicas)
+                if is_needed and (is_member or replica in connecting):
+                    # A bad link may be why it was sent nothing. For other followers, the cause is in this partition
+                    # (a throttle, damage, a log that cannot be opened), and must not shrink the ISRs of the others.
                     due_offset = max(due_offset, min(end_offset + 1, log_end_offset))
             if end_offset < due_offset and self._is_late(
                 (identity, state.leader_epoch, replica), end_offset, due_offset

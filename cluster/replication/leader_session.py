@@ -70,6 +70,7 @@ class LeaderSession:
     """Sends a follower the records it lacks, within the window, and applies its acknowledgements."""
 
     def __init__(self, stream: PeerStream, replicas: LedReplicas, clock: Clock, quota: ReplicationQuota) -> None:
+        self.received_frames = 0
         self._stream = stream
         self._replicas = replicas
         self._now_ms = clock.now_ms
@@ -105,6 +106,7 @@ class LeaderSession:
     async def _receive(self) -> None:
         while True:
             frame = decode_follower_frame(await self._stream.receive())
+            self.received_frames += 1
             if frame.broker_epoch >= 0:
                 formats.REPLICATION.check(frame.version, f"the stream of node {self._stream.peer_id}")
                 self._broker_epoch = frame.broker_epoch

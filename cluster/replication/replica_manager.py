@@ -97,6 +97,8 @@ class ReplicaManager:
         self._lines = RateLimitedLogger(log)
         self._disk_lines = RateLimitedLogger(log, LASTING_S)
         self._fetchers: dict[Peer, ReplicaFetcher] = {}
+        self._sessions: dict[int, LeaderSession] = {}
+        """The newest stream of each follower, while it is open."""
         self._following: dict[TopicIdPartition, ReplicaFetcher] = {}
         self._by_log: dict[PartitionLog, Partition] = {}
         self._tasks: asyncio.TaskGroup | None = None
@@ -122,8 +124,16 @@ class ReplicaManager:
 
     async def serve_follower(self, stream: PeerStream) -> None:
         """Serve one follower broker's stream until it breaks."""
-        session = LeaderSession(stream, self, self._clock, self._leader_quota)
-        await session.serve_follower()
+        session = self._sessions[stream.peer_id] = LeaderSession(stream, self, self._clock, self._leader_quota)
+        try:
+            await session.serve_follower()
+        finally:
+            if self._sessions.get(stream.peer_id) is session:
+                del self._sessions[stream.peer_id]
+
+    def connecting_followers(self) -> frozenset[int]:
+        """Return the followers that have opened a stream, but whose subscriptions (its second frame) are missing."""
+        return frozenset(node_id for node_id, session in self._sessions.items() if session.received_frames < 2)
 
     def led(self) -> Iterator[Partition]:
         """Yield the partitions that this broker leads."""

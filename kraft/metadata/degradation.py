@@ -117,6 +117,20 @@ class Health(Struct, frozen=True, kw_only=True, omit_defaults=True):
         faults = (fault for fault in self.degradations if node_id in fault.nodes and fault.reason in reasons)
         return frozenset(end for fault in faults for end in fault.nodes) - {node_id}
 
+    def better_controllers(self, controller_id: int, voters: frozenset[int], live: frozenset[int]) -> frozenset[int]:
+        """Return the voters that should replace the controller; none if it should stay.
+
+        A slow controller is replaced if the others can commit without the slow voters. A slow link may drop the ISR
+        changes that would end the wait for it, so a voter with fewer bad links is better, too. The broker that causes
+        slow links is an end of them all, so the role never returns to it.
+        """
+        slow = self.brokers(SLOW_BROKER)
+        healthy = (voters & live) - slow
+        if controller_id in slow:
+            return healthy if len(healthy) > len(voters) // 2 else frozenset()
+        slow_links = len(self.unreachable_from(controller_id, [Reason.SLOW_LINK]))
+        return frozenset(voter for voter in healthy if len(self.unreachable_from(voter)) < slow_links)
+
     def relay(self, source: int, target: int, brokers: Iterable[int]) -> int | None:
         """Return a broker with good links to both ends of a bad link, if possible a healthy one. Otherwise None."""
         if target not in self.unreachable_from(source):

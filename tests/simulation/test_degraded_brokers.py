@@ -324,6 +324,74 @@ async def test_a_leader_is_replaced_although_its_links_drop_the_metadata_that_sa
         assert victim not in cluster.partition().isr
 
 
+@pytest.mark.parametrize("leaders", [1, pytest.param(2, marks=CI)])
+async def test_a_controller_whose_links_drop_the_isr_changes_steps_aside_once(leaders: int) -> None:
+    async with running() as cluster:
+        victim, one, other = cluster.roles()
+        assignments = ((one, other, victim), (other, one, victim))[:leaders] * 20
+        topic = NewTopic(name=TOPIC, assignments=assignments, configs={"min.insync.replicas": "2"})
+        await cluster.brokers()[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
+        await asyncio.sleep(1.0)
+        cluster.impair_links([victim], "mtu", 1400)
+        async with asyncio.timeout(RECOVERY_S):
+            sent = [await cluster.producer.send(TOPIC, bytes(5000), partition=number) for number in range(leaders)]
+            await asyncio.gather(*sent)
+        term = max(broker.driver.node.term for broker in cluster.brokers())
+        assert await cluster.seconds_until_fast(15, size=5000) == 0
+        (controller,) = (broker for broker in cluster.brokers() if broker.controller.active)
+        assert controller.node_id != victim
+        assert controller.driver.node.term == term
+
+
+@pytest.mark.parametrize("cause", ["throttle", "unreadable files"])
+async def test_a_partition_that_cannot_catch_up_does_not_degrade_a_link(
+    cause: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running() as cluster, Admin(cluster.bootstrap) as admin:
+        _, leader, follower = cluster.roles()
+        await cluster.create([leader, follower], configs={"leader.replication.throttled.replicas": "*"})
+        await cluster.producer.send_and_wait(TOPIC, b"first", partition=0)
+        topic = pb.ConfigResource(type=pb.RESOURCE_TYPE_TOPIC, name=TOPIC)
+        await admin.alter_configs(topic, set_={"min.insync.replicas": "1"})
+        await cluster.node(follower).leave()
+        for _ in range(10):
+            await cluster.producer.send_and_wait(TOPIC, cluster.rng.randbytes(200_000), partition=0)
+        await admin.alter_configs(topic, set_={"min.insync.replicas": "2"})
+        disk, open_file = cluster.node(follower).disk, cluster.node(follower).disk.open
+
+        def refuse(path: str, **how: bool) -> Any:
+            if path.startswith(f"{TOPIC}-0/"):
+                raise OSError(errno.EACCES, "Permission denied", path)
+            return open_file(path, **how)
+
+        if cause == "throttle":
+            rate = {"leader.replication.throttled.rate": "10000"}
+            await admin.alter_configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_=rate)
+        else:
+            monkeypatch.setattr(disk, "open", refuse)
+        await cluster.start(follower)
+        await asyncio.sleep(15.0)
+        assert not cluster.image.brokers[follower].fenced
+        assert (cluster.partition().isr, cluster.degradations()) == ((leader,), set())
+
+
+@CI
+async def test_a_link_that_drops_the_subscriptions_of_a_needed_follower_is_degraded() -> None:
+    async with running() as cluster:
+        _, leader, follower = cluster.roles()
+        topic = NewTopic(name=TOPIC, assignments=((leader, follower),) * 50, configs={"min.insync.replicas": "2"})
+        await cluster.brokers()[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
+        await asyncio.sleep(1.0)
+        await cluster.node(follower).leave()
+        async with Producer(cluster.bootstrap, acks="leader") as producer:
+            await producer.send_and_wait(TOPIC, b"a", partition=0)
+        cluster.network.links = cluster.impairments
+        cluster.impairments.set_fault(0, [Impairment("mtu", follower, leader, 1400)])
+        await cluster.start(follower)
+        slow_link = Degradation(min(leader, follower), Reason.SLOW_LINK, max(leader, follower))
+        await until(lambda: slow_link in cluster.degradations(), RECOVERY_S, "a slow link")
+
+
 async def test_a_follower_outside_the_isr_sends_its_readers_to_the_leader() -> None:
     async with running() as cluster:
         victim = await with_victim(cluster, "follower")

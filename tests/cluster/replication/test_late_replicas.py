@@ -14,6 +14,7 @@ class Leader:
 
     def __init__(self, isr: tuple[int, ...] = (1, 2, 3), flushed_offset: int = END) -> None:
         self.late_replicas = LateReplicas()
+        self.connecting: set[int] = set()
         self.state = LeaderState.elected(
             node_id=1,
             leader_epoch=1,
@@ -36,7 +37,7 @@ class Leader:
         self, count: int, *, has_waiters: bool = True, running: tuple[int, ...] = (1, 2, 3)
     ) -> dict[int, Lateness]:
         for _ in range(count):
-            self.late_replicas.note_partition("t-0", self.state, END, has_waiters=has_waiters)
+            self.late_replicas.note_partition("t-0", self.state, END, self.connecting, has_waiters=has_waiters)
             self.late_replicas.end_sample(running)
         return dict(self.late_replicas.lateness)
 
@@ -66,7 +67,13 @@ def test_a_follower_that_is_far_behind_only_has_to_store_what_it_was_sent(window
 def test_a_follower_that_was_sent_nothing_is_late_only_if_writes_need_it(
     isr: tuple[int, ...], has_waiters: bool, is_late: bool
 ) -> None:
-    assert (3 in Leader(isr).sample(5, has_waiters=has_waiters)) is is_late
+    leader = Leader(isr)
+    leader.connecting.add(3)
+    assert (3 in leader.sample(5, has_waiters=has_waiters)) is is_late
+
+
+def test_a_follower_that_is_sent_nothing_on_purpose_is_not_late_although_writes_need_it() -> None:
+    assert Leader((1,)).sample(5) == {}
 
 
 def test_a_follower_outside_a_sufficient_isr_holds_up_no_commit() -> None:
