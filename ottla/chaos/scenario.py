@@ -193,6 +193,8 @@ class Feature(_Section, frozen=True):
     """Keys and tables of a scenario. Tables are merged, lists are appended, and other values are replaced."""
     requires: str = ""
     """The name of an earlier feature."""
+    excludes: str = ""
+    """The name of an earlier feature whose seeds never have this one."""
 
 
 class FaultRule(_Section, frozen=True):
@@ -285,7 +287,7 @@ class ChaosScenario(_Section, frozen=True):
         for feature in self.features:
             # Each feature has its own generator, so that a new feature does not change the others of a seed.
             is_drawn = random.Random(f"{seed} feature {feature.name}").random() < feature.chance
-            if is_drawn and feature.requires in ("", *names):
+            if is_drawn and feature.requires in ("", *names) and feature.excludes not in names:
                 names.append(feature.name)
         return self.with_features(*names)
 
@@ -328,8 +330,9 @@ class ChaosScenario(_Section, frozen=True):
         if records > RECORDS_MAX:
             raise ValueError(f"{records:,.0f} records exceed the limit of {RECORDS_MAX:,}: lower the rate or the time")
         for number, feature in enumerate(self.features):
-            if feature.requires not in ("", *(earlier.name for earlier in self.features[:number])):
-                raise ValueError(f"the feature {feature.name} requires {feature.requires}: define that one before it")
+            for relation, other in (("requires", feature.requires), ("excludes", feature.excludes)):
+                if other not in ("", *(earlier.name for earlier in self.features[:number])):
+                    raise ValueError(f"the feature {feature.name} {relation} {other}: define that one before it")
 
 
 def _merged(old: Any, new: Any) -> Any:
