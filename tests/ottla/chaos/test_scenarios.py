@@ -62,11 +62,19 @@ def test_a_plan_can_be_written_as_a_scenario_with_the_same_plan(name: str) -> No
         ("[[faults]]\nkinds = ['kill']\nroles = ['host']", "nodes that share hosts"),
         ("[[features]]\nname = 'a'\nchance = 0\nadds = { minutes = 3 }", "unknown field `minutes`"),
         ("[[features]]\nname = 'a'\nchance = 0\nadds = {}\nrequires = 'b'", "define that one before it"),
+        ("[[features]]\nname = 'a'\nchance = 0\nadds = {}\nexcludes = 'b'", "define that one before it"),
     ],
 )
 def test_an_invalid_scenario_is_refused_with_the_reason(text: str, message: str) -> None:
     with pytest.raises(ChaosError, match=message):
         plan_faults(parse_scenario(text), 0)
+
+
+@pytest.mark.parametrize(("chance", "chosen"), [(1, "a"), (0, "b")])
+def test_a_feature_can_exclude_another(chance: int, chosen: str) -> None:
+    first = f"[[features]]\nname = 'a'\nchance = {chance}\nadds = {{}}\n"
+    second = "[[features]]\nname = 'b'\nchance = 1\nadds = {}\nexcludes = 'a'"
+    assert parse_scenario(first + second).with_features_of(0).chosen_features == (chosen,)
 
 
 @pytest.mark.parametrize("kind", ["new-address", "lose-majority"])
