@@ -40,9 +40,16 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
             host_explains = _latency_s(slowest) - host_delay_s(history, slowest.start, slowest.time) <= limit_s
             yield Anomaly("no-adaptation", slowest.start, text, (fault, slowest), host_explains)
         for name, times in deliveries.items():
-            waits = [(times.get(send.value, history.end) - send.time, send) for send in during if send.status == "ok"]
-            waited_s, send = max(waits, key=lambda wait: wait[0], default=(0.0, slowest))
             slack_s = GROUP_DELIVERY_SLACK_S if name in groups else DELIVERY_SLACK_S
+            # These partitions still suffer from an earlier fault, whose recovery has its own limit.
+            stalled = {
+                send.partition
+                for send in history.of_type(SendOp)
+                if send.status == "ok" and send.time + slack_s < fault.start < times.get(send.value, history.end)
+            }
+            judged = [send for send in during if send.status == "ok" and send.partition not in stalled]
+            waits = [(times.get(send.value, history.end) - send.time, send) for send in judged]
+            waited_s, send = max(waits, key=lambda wait: wait[0], default=(0.0, slowest))
             if waited_s > slack_s:
                 text = (
                     f"{send.time - fault.start:.1f} s after the start of the {fault}, {name} waited {waited_s:.2f} s "

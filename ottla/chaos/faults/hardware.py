@@ -147,6 +147,13 @@ class CutFromBrokers(NetworkPartition):
             yield from both_ways(node, others[: len(others) // 2] if node == injection.observer.controller else others)
 
 
+class ClockJump(HardwareFault):
+    """Sets the clock of running nodes."""
+
+    # Two wrong clocks can leave no majority, and nodes then refuse the timestamps of their clients.
+    overlaps_itself = False
+
+
 class ClockAtBoot(HardwareFault):
     """Restarts nodes with a wrong clock."""
 

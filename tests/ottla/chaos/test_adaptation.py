@@ -18,6 +18,8 @@ BEFORE = send(4, "0a", took=0.1)
         ([send(16, "1b", "info")], 1),
         ([ClientStarted(0, "c", reads=True), send(16, "1b"), poll(17, "0a 1b")], 0),
         ([ClientStarted(0, "c", reads=True), send(16, "1b"), poll(19, "0a 1b")], 1),
+        # The consumer has not recovered from an earlier fault.
+        ([ClientStarted(0, "c", reads=True), send(1, "2c"), send(16, "1b"), poll(19, "0a 1b 2c")], 0),
     ],
 )
 def test_the_service_must_be_normal_from_the_tenth_second(events: list[HistoryEvent], anomalies: int) -> None:
