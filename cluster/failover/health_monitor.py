@@ -161,7 +161,8 @@ class HealthMonitor:
                         late_replicas.note_partition(
                             partition.identity, state, end_offset, connecting, has_waiters=partition.has_waiters
                         )
-            brokers = self._metadata.image.brokers
+            # Without a lease this node may lead nothing by now, so its waits say nothing about the others.
+            brokers = self._metadata.image.brokers if self._lease.holds else {}
             late_replicas.end_sample([node_id for node_id, broker in brokers.items() if broker.eligible])
 
     def _is_live_peer(self, node_id: int) -> bool:

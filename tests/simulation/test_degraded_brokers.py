@@ -392,6 +392,21 @@ async def test_a_link_that_drops_the_subscriptions_of_a_needed_follower_is_degra
         await until(lambda: slow_link in cluster.degradations(), RECOVERY_S, "a slow link")
 
 
+async def test_a_leader_that_was_cut_off_blames_no_link_when_it_returns() -> None:
+    async with running() as cluster:
+        controller, leader, other = cluster.roles()
+        await cluster.create([leader, controller, other])
+        writing = asyncio.ensure_future(cluster.seconds_until_fast(3, 0.05))
+        await asyncio.sleep(1)
+        for node_id in (controller, other):
+            cluster.cut(leader, node_id)
+            cluster.cut(node_id, leader)
+        await asyncio.sleep(12)
+        cluster.heal_all()
+        await asyncio.gather(writing, asyncio.sleep(5))
+        assert (cluster.degradations(), len(cluster.partition().isr)) == (set(), 3)
+
+
 async def test_a_follower_outside_the_isr_sends_its_readers_to_the_leader() -> None:
     async with running() as cluster:
         victim = await with_victim(cluster, "follower")

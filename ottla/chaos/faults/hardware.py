@@ -143,8 +143,11 @@ class CutFromBrokers(NetworkPartition):
     def _places(self, injection: Injection) -> Iterator[tuple[int, int]]:
         for node in injection.nodes:
             others = [other for other in injection.target.ids if other not in (node, injection.observer.controller)]
-            # A controller that reached nobody would just be replaced.
-            yield from both_ways(node, others[: len(others) // 2] if node == injection.observer.controller else others)
+            if node == injection.observer.controller:
+                # A controller that reached nobody would just be replaced. Otherwise it fences the nodes that it cannot
+                # reach, and a partition can spare only one.
+                others = others[: 1 if injection.is_lasting else len(others) // 2]
+            yield from both_ways(node, others)
 
 
 class ClockJump(HardwareFault):

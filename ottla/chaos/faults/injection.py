@@ -39,6 +39,8 @@ class Injection:
     """The pattern of the files that may be damaged."""
     overlap: bool
     """Whether the faults of the scenario overlap."""
+    is_lasting: bool
+    """Whether the service must become normal again during the fault."""
     leader_commits_alone: bool
     """Whether the test's topic has `min.insync.replicas=1`."""
     damage: ReplicaDamage | None

@@ -127,6 +127,7 @@ class Nemesis:
             amount=fault.amount,
             files=fault.files or "*",
             overlap=self._scenario.overlap,
+            is_lasting=fault.lasting,
             leader_commits_alone=self._scenario.workload.topic_config.get("min.insync.replicas") == "1",
             damage=fault.damage,
             recorder=self._recorder,
