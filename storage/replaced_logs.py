@@ -39,12 +39,13 @@ class ReplacedLog(NamedTuple):
 
 
 class ReplacedLogs:
-    """The old logs of one data directory, at most one for each partition. Its methods raise LogOfflineError."""
+    """The old logs of one data directory. Its methods raise LogOfflineError."""
 
     def __init__(self, directory: LogDirectory, stray_logs: StrayLogs) -> None:
         self._directory = directory
         self._stray_logs = stray_logs
-        self.logs: dict[LogKey, ReplacedLog] = {}
+        self.logs: list[ReplacedLog] = []
+        """Oldest first. A partition has several if a finished copy was damaged before it could be verified."""
         self._opened: dict[ReplacedLog, PartitionLog] = {}
         self._lock = asyncio.Lock()
         for folder in directory.disk.list(""):
@@ -52,13 +53,16 @@ class ReplacedLogs:
 
     def _add_folder(self, folder: str) -> None:
         if match := _FOLDER.fullmatch(folder):
-            old = ReplacedLog(folder, UUID(match[1]), int(match[2]), int(match[3]))
-            self.logs[old.key] = old
+            self.logs.append(ReplacedLog(folder, UUID(match[1]), int(match[2]), int(match[3])))
 
-    async def replace_log(self, identity: LogIdentity, leader_epoch: int) -> None:
+    def logs_of(self, topic_id: UUID, partition: int) -> list[ReplacedLog]:
+        """Return the old logs of a partition, oldest first."""
+        return [old for old in self.logs if (old.topic_id, old.partition) == (topic_id, partition)]
+
+    async def replace_log(self, identity: LogIdentity, leader_epoch: int, *, may_be_finished: bool) -> None:
         """Make room for a new copy of a log, which may be open or unreadable.
 
-        If the partition has an old log already, the present one is an unfinished copy, and is deleted.
+        If the partition has an old log already, the present one is a copy. It is deleted unless it `may_be_finished`.
         """
         directory, key = self._directory, LogKey(identity.topic_id, identity.partition)
         suffix = f"-{leader_epoch}-replaced"
@@ -72,7 +76,7 @@ class ReplacedLogs:
         else:
             return
         assert folder is not None, identity
-        if key in self.logs:
+        if not may_be_finished and any(old.key == key for old in self.logs):
             await directory.delete_folder(folder, key)
         else:
             self._add_folder(folder)
@@ -89,7 +93,7 @@ class ReplacedLogs:
     async def reading(self, old: ReplacedLog, reserve_bytes: int) -> AsyncIterator[PartitionLog]:
         """Open an old log for a repair, and check its suspect segments. Raises the errors of both, LogChangedError."""
         async with self._lock:
-            if self.logs.get(old.key) != old:
+            if old not in self.logs:
                 raise LogChangedError(f"{old.folder} was removed")
             # This may take longer than a request, and the next request needs the result.
             await run_uncancelled(self._open(old, reserve_bytes))
@@ -117,18 +121,18 @@ class ReplacedLogs:
     async def delete_old(self, old: ReplacedLog) -> None:
         """Delete an old log permanently, unless it has become a stray log."""
         async with self._lock:
-            if self.logs.get(old.key) == old:
+            if old in self.logs:
                 await self._close(old)
                 await self._directory.delete_folder(old.folder, old.key)
-                del self.logs[old.key]
+                self.logs.remove(old)
 
     async def keep_as_stray(self, old: ReplacedLog) -> str:
         """Turn an old log into a stray log, and return its folder. Also raises LogChangedError."""
         async with self._lock:
-            if self.logs.get(old.key) != old:
+            if old not in self.logs:
                 raise LogChangedError(f"{old.folder} was removed")
             await self._close(old)
             folder = await self._directory.rename_folder(old.folder, old.key, TRUNCATED_SUFFIX)
-            del self.logs[old.key]
+            self.logs.remove(old)
         await self._stray_logs.add_folder(folder)
         return folder

@@ -29,7 +29,7 @@ from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import LogsDiscarded
 from ottla.kraft.metadata.requests import DiscardLogs
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.storage.log_directory import LogIdentity, LogKey
+from ottla.storage.log_directory import LogIdentity
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.replaced_logs import ReplacedLog
 
@@ -126,12 +126,12 @@ class LogReplacement:
     async def _run_removals(self) -> None:
         while await self._removal_due.wait():
             self._removal_due.clear()
-            for old in list(self._old_logs.logs.values()):
+            for old in list(self._old_logs.logs):
                 try:
                     await self._remove_if_obsolete(old)
                 except OttlaError as error:
                     self._lines.write(logging.WARNING, "an old log cannot be removed yet", error=str(error))
-            remaining = set(self._old_logs.logs.values())
+            remaining = set(self._old_logs.logs)
             self._seen_assigned &= remaining
             self._verified = {old: progress for old, progress in self._verified.items() if old in remaining}
             if remaining:
@@ -157,11 +157,9 @@ class LogReplacement:
             for identity, topic in topics.items():
                 if identity not in refused:
                     log_identity = LogIdentity(topic, str(identity.topic_id), identity.partition)
-                    old = self._old_logs.logs.get(LogKey(log_identity.topic_id, identity.partition))
-                    if old is not None and identity in electable:
-                        # The present log may be a finished copy, so both may have records that no other log has.
-                        await self._keep(old)
-                    await self._old_logs.replace_log(log_identity, epochs[identity])
+                    await self._old_logs.replace_log(
+                        log_identity, epochs[identity], may_be_finished=identity in electable
+                    )
                     self._removal_due.set()
                     self._lines.write(
                         logging.WARNING,
@@ -192,7 +190,11 @@ class LogReplacement:
             is_needed = partition.unclean_epoch > old.leader_epoch
             if node_id not in partition.isr or not (is_needed or await self._verify_new_log(old)):
                 return
-        await (self._keep(old) if is_needed else self._old_logs.delete_old(old))
+        if is_needed:
+            folder = await self._old_logs.keep_as_stray(old)
+            log.warning("stray log kept: a new copy may lack records of the log that it has replaced", folder=folder)
+        else:
+            await self._old_logs.delete_old(old)
 
     async def _verify_new_log(self, old: ReplacedLog) -> bool:
         """Read the new log back from the disk, and return whether it is intact. Raises OttlaError."""
@@ -206,10 +208,6 @@ class LogReplacement:
             offset = await new.repair.scrub_segment(offset, _unpaced)
             self._verified[old] = new, offset
         return self._replicas.get(identity) is partition and partition.offline is None and not new.is_damaged
-
-    async def _keep(self, old: ReplacedLog) -> None:
-        folder = await self._old_logs.keep_as_stray(old)
-        log.warning("stray log kept: a new copy may lack records of the log that it has replaced", folder=folder)
 
 
 async def _unpaced(_read_bytes: int) -> None:

@@ -21,7 +21,6 @@ from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import iter_headers
 from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import CopyAwaitedError, DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
-from ottla.storage.log_directory import LogKey
 from ottla.storage.log_repair import CopiedBatches
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.replaced_logs import ReplacedLog
@@ -141,21 +140,22 @@ class _CopyKeeper:
 
     async def handle_rpc(self, request: KeepCopy) -> None:
         """Make the stray log. Raises OttlaError."""
-        replicas, folder = self._replicas, None
-        if not request.is_old_log:
-            topic_id, number = str(request.topic_id), request.partition
-            stray = await replicas.stray_logs.copy_tail(
-                topic_id, number, request.offset, RESERVE_BYTES, request.end_offset
-            )
-            folder = None if stray is None else stray.folder
-        elif (old := _old_log(replicas, request.topic_id, request.partition)) is not None:
-            folder = await replicas.replaced_logs.keep_as_stray(old)
-        if folder is not None:
+        replicas, folders = self._replicas, []
+        if request.is_old_log:
+            old_logs = replicas.replaced_logs.logs_of(request.topic_id, request.partition)
+            folders = [await replicas.replaced_logs.keep_as_stray(old) for old in old_logs]
+        elif stray := await replicas.stray_logs.copy_tail(
+            str(request.topic_id), request.partition, request.offset, RESERVE_BYTES, request.end_offset
+        ):
+            folders.append(stray.folder)
+        for folder in folders:
             log.warning("stray log kept: it may have records whose loss was accepted", folder=folder)
 
 
 def _old_log(replicas: ReplicaManager, topic_id: UUID, partition: int) -> ReplacedLog | None:
-    return replicas.replaced_logs.logs.get(LogKey(str(topic_id), partition))
+    """Return the newest old log of a partition, which is the one that repairs read."""
+    old_logs = replicas.replaced_logs.logs_of(topic_id, partition)
+    return old_logs[-1] if old_logs else None
 
 
 def _state_of(opened: PartitionLog) -> ReplicaState:

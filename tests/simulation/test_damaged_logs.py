@@ -170,6 +170,18 @@ async def test_an_operators_unclean_election_chooses_the_most_complete_log(
         assert await cluster.read() == {offset: str(offset) for offset in range(kept)}
 
 
+async def test_both_old_logs_stay_until_a_copy_is_verified_and_leave_no_stray_log() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await cluster.fill(range(30))
+        replicas = broker_of(cluster, 2).replicas
+        for count in (1, 2):
+            replicas.copy_again(cluster.replica_on(1).identity, "a test")
+            await until(lambda: len(cluster.folders(2, "-replaced")) == count, LIMIT_S, "the old log")  # noqa: B023
+            await cluster.until_in_sync()
+        await until(lambda: not cluster.folders(2, "-replaced"), LIMIT_S, "the removal")
+        assert not cluster.folders(2, "-stray")
+
+
 async def test_a_new_replica_catches_up_after_the_repair_of_its_leader() -> None:
     async with replicated_topic((1, 2), SMALL) as cluster:
         await cluster.fill(range(30))

@@ -102,14 +102,14 @@ async def test_a_replaced_log_that_becomes_a_stray_log_keeps_its_records_for_goo
     log.append_as_leader(batch(b"only here"), 4, NOW_MS)
     strays = StrayLogs(directory)
     replaced = ReplacedLogs(directory, strays)
-    await replaced.replace_log(identity, 4)
-    (old,) = replaced.logs.values()
+    await replaced.replace_log(identity, 4, may_be_finished=False)
+    (old,) = replaced.logs
     folder = await replaced.keep_as_stray(old)
-    assert (replaced.logs, await _values(strays, folder)) == ({}, [b"only here"])
+    assert (replaced.logs, await _values(strays, folder)) == ([], [b"only here"])
     disk.crash()
     directory = await loaded(disk)
     strays = StrayLogs(directory)
-    assert (ReplacedLogs(directory, strays).logs, await _values(strays, folder)) == ({}, [b"only here"])
+    assert (ReplacedLogs(directory, strays).logs, await _values(strays, folder)) == ([], [b"only here"])
 
 
 async def test_a_copy_that_fails_at_its_last_write_is_no_stray_log(disk: SimDisk) -> None:

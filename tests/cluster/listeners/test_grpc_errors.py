@@ -53,6 +53,7 @@ TABLE = {
     "LogDamagedError": (56, False, CODE.UNAVAILABLE),
     "SegmentDamagedError": (56, True, CODE.UNAVAILABLE),
     "LogChangedError": (56, True, CODE.UNAVAILABLE),
+    "CopyAwaitedError": (56, True, CODE.UNAVAILABLE),
     "UnusableCopyError": (56, False, CODE.UNAVAILABLE),
     "UnreadableFileError": (56, False, CODE.UNAVAILABLE),
     "DataDirectoryError": (56, False, CODE.UNAVAILABLE),
