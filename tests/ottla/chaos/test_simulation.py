@@ -48,9 +48,10 @@ LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups
 def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
     # The other nodes have no clients to respond to.
     roles = ("leader", "coordinator", *(() if kind.endswith("-responses") else ("follower", "controller")))
+    workload = replace(LIGHT, padding_bytes=1500) if kind == "wrong-mtu" else LIGHT
     for role in roles:
         rule = FaultRule((kind,), (role,), at=0.5)
-        verdict = simulate_scenario(ChaosScenario(seed=len(role), seconds=3, workload=LIGHT, faults=(rule,))).verdict
+        verdict = simulate_scenario(ChaosScenario(seed=len(role), seconds=3, workload=workload, faults=(rule,))).verdict
         assert verdict.result == "pass", verdict.explanation
         assert [each.kind for each in verdict.faults] == [kind]
 
@@ -83,12 +84,18 @@ def test_a_restore_has_the_cause_of_every_effect(seed: int) -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
-@pytest.mark.parametrize("name", ["damaged-outage", "machine-stays-off", "repair", "slow-disk", "wrong-mtu"])
+@pytest.mark.parametrize("name", ["damaged-outage", "repair", "slow-disk", "wrong-mtu"])
 def test_one_damaged_or_sick_node_does_not_matter(name: str) -> None:
     scenario = load_scenario(name, seed=0)
     verdict = simulate_scenario(replace(scenario, workload=replace(scenario.workload, rate=2))).verdict
     assert verdict.result == "pass", verdict.explanation
     assert 0 in (verdict.checks["unrepaired"], verdict.checks["no-adaptation"])
+
+
+def test_two_nodes_resume_after_an_outage() -> None:
+    scenario = load_scenario("machine-stays-off", seed=0)
+    verdict = simulate_scenario(replace(scenario, workload=replace(scenario.workload, rate=2))).verdict
+    assert (verdict.result, len(verdict.faults)) == ("pass", 2), verdict.explanation
 
 
 @pytest.mark.parametrize("name", ["failover", "network-partitions"])
