@@ -319,9 +319,11 @@ class QuorumController:
 
     async def _watch(self) -> None:
         loop = asyncio.get_running_loop()
-        rebalanced_s = loop.time()
+        # A majority has just confirmed the take-over, which saves the previous controller's partitions a round trip.
+        rebalanced_s, has_majority = loop.time(), True
         while self._elected.is_set() and self._pending is not None:
-            await self._fence_dead_brokers()
+            await self._fence_dead_brokers(has_majority=has_majority)
+            has_majority = False
             if self._unsettled:
                 await self._update_partitions(SettleBroker(node_id=min(self._unsettled)))
                 continue
@@ -358,7 +360,7 @@ class QuorumController:
                 ms=late_ms,
             )
 
-    async def _fence_dead_brokers(self) -> None:
+    async def _fence_dead_brokers(self, *, has_majority: bool) -> None:
         expired = self._leases.expired(self._now_ms())
         if self._node_id in expired and self.is_only_voter():
             # Its broker runs in this process and knows every change, so it continues to serve (`BrokerLease.holds`).
@@ -366,9 +368,10 @@ class QuorumController:
         self._deaths.note_expired(self._active_image(), expired)
         if self._deaths.to_fence(self._active_image(), self._peers.dead, self._leases.unheard):
             await self._settling_applied()
-            # Without a majority, the entry would be committed only after an outage. It would then end a broker's
-            # eligibility although the others were down, too.
-            await self._driver.read()
+            if not has_majority:
+                # Without one, the entry would be committed only after an outage. It would then end a broker's
+                # eligibility although the others were down, too.
+                await self._driver.read()
         # A heartbeat may have arrived meanwhile.
         image = self._active_image()
         if not (causes := self._deaths.to_fence(image, self._peers.dead, self._leases.unheard)):
