@@ -104,12 +104,6 @@ class BrokerLeases:
             self._deadlines[node_id] += ms
             self._heard_ms[node_id] += ms
 
-    def watches(self, node_id: int) -> bool:
-        """Return whether a broker has a lease. One that `expired` has returned gets a new lease with its
-        next heartbeat.
-        """
-        return node_id in self._deadlines
-
     def forget(self, node_id: int) -> None:
         """Drop a broker's lease. It gets a new one with its next heartbeat."""
         self._deadlines.pop(node_id, None)

@@ -60,9 +60,9 @@ def test_a_pause_of_the_controller_extends_all_leases() -> None:
     watch.held_up(700)
     assert watch.expired(1699) == []
     assert watch.expired(1700) == [1]
-    assert not watch.watches(1)
+    assert 1 not in watch.heard | watch.unheard
     watch.touch(1, 1710)
-    assert watch.watches(1)
+    assert 1 in watch.heard
 
 
 def test_answers_to_the_quorum_extend_the_lease_of_a_broker_with_late_heartbeats() -> None:
