@@ -284,7 +284,8 @@ class LogDirectory:
                 f"this file system ignores case, so {folder} is the folder of another topic; give the topic another "
                 "name, or put log.dir on a case-sensitive volume"
             )
-        if self.disk.exists(folder if folder in self.failed else f"{folder}/{IDENTITY_FILE}"):
+        # Also if that folder was moved away since: the replica is still eligible, so an empty log could lead.
+        if folder in self.failed or self.disk.exists(f"{folder}/{IDENTITY_FILE}"):
             return DataDirectoryError(
                 f"folder {folder} has a log that cannot be opened, or one of another topic than {identity.topic_id}"
             )
@@ -330,16 +331,26 @@ class LogDirectory:
             return
         self._forget(key)
         await log.close(clean=False)
-        if not self.is_removed(log):
+        if not self.is_removed(log.folder):
             await self.delete_folder(log.folder, key)
 
-    def is_removed(self, log: PartitionLog) -> bool:
+    def is_removed(self, folder: str) -> bool:
         """Return whether another program has removed a log's folder. False if the data directory itself has failed."""
         try:
             names = self.disk.list("")
         except OSError:
             return False
-        return META_FILE in names and log.folder not in names
+        return META_FILE in names and folder not in names
+
+    async def set_aside_failed(self, identity: LogIdentity, suffix: str) -> str | None:
+        """Allow a new log in place of one that is listed in `failed`. Returns the new name of the old one, or None if
+        there is none. Raises LogOfflineError.
+        """
+        if self.is_removed(identity.folder):
+            self.failed.pop(identity.folder, None)
+        if identity.folder not in self.failed:
+            return None
+        return await self.rename_folder(identity.folder, LogKey(identity.topic_id, identity.partition), suffix)
 
     async def set_aside(self, topic_id: str, partition: int, suffix: str = STRAY_SUFFIX) -> str | None:
         """Close a log and keep it under another name, which is returned. Returns None if there is none.
@@ -391,13 +402,13 @@ class LogDirectory:
     async def rename_folder(self, folder: str, key: LogKey, suffix: str) -> str:
         """Rename a closed log's folder durably to a name that no log in use has. Raises LogOfflineError."""
         assert key not in self.logs or self.logs[key].folder != folder, f"{folder} is still open"
-        target = await self._rename(folder, self._free_name(folder, key, suffix))
-        self.failed.pop(folder, None)
-        return target
+        return await self._rename(folder, self._free_name(folder, key, suffix))
 
     async def _rename(self, folder: str, target: str) -> str:
         try:
             with_reserve(self.disk, partial(self.disk.rename, folder, target))
+            self.failed.pop(folder, None)
+            folder = target
             await self.disk.sync_folder("")
         except OSError as error:
             self.failed[folder] = LogOfflineError(f"{folder} could not be renamed: {error}")

@@ -66,16 +66,11 @@ class ReplacedLogs:
         """
         directory, key = self._directory, LogKey(identity.topic_id, identity.partition)
         suffix = f"-{leader_epoch}-replaced"
-        if key in directory.logs and directory.is_removed(directory.logs[key]):
+        if key in directory.logs and directory.is_removed(directory.logs[key].folder):
             await directory.delete_log(*key)
+        folder = await directory.set_aside(*key, suffix) or await directory.set_aside_failed(identity, suffix)
+        if folder is None:
             return
-        if key in directory.logs:
-            folder = await directory.set_aside(*key, suffix)
-        elif identity.folder in directory.failed:
-            folder = await directory.rename_folder(identity.folder, key, suffix)
-        else:
-            return
-        assert folder is not None, identity
         if not may_be_finished and any(old.key == key for old in self.logs):
             await directory.delete_folder(folder, key)
         else:

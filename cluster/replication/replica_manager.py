@@ -438,7 +438,7 @@ class ReplicaManager:
             # A late reader has met the closed log of a replica that was removed or replaced.
             return
         self._unfollow(identity)
-        if self._directory.is_removed(partition.log):
+        if self._directory.is_removed(partition.log.folder):
             message = "replica is offline until it is copied from another leader: its folder was removed"
             self._lines.write(logging.ERROR, message, partition=partition.name)
             self.removed_logs.add(identity)

@@ -18,6 +18,7 @@ from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError, LogOfflineError
+from ottla.storage.log_directory import IDENTITY_FILE
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.one_partition import start
@@ -403,6 +404,38 @@ async def test_the_only_replica_gets_no_empty_log_when_its_folder_is_removed() -
         await until(lambda: not broker_of(cluster, 1).replicas.removed_logs, LIMIT_S, "the deletion")
         await asyncio.sleep(1)
         assert not broker_of(cluster, 1).replicas.has_unreadable_logs
+
+
+async def restart_with_unreadable_log(cluster: ReplicatedTopic, node_id: int) -> None:
+    await cluster.cut_power(node_id)
+    cluster.node(node_id).disk.flip_bit(f"{TOPIC}-0/{IDENTITY_FILE}", 20)
+    await cluster.start(node_id)
+
+
+async def test_the_only_replica_gets_no_empty_log_when_its_unreadable_folder_is_moved_away() -> None:
+    async with replicated_topic((1,), SMALL) as cluster:
+        await cluster.fill(range(30))
+        await restart_with_unreadable_log(cluster, 1)
+        disk = cluster.node(1).disk
+        disk.rename(f"{TOPIC}-0", "moved")
+        await asyncio.sleep(30)
+        assert not disk.exists(f"{TOPIC}-0")
+        assert "node 1 cannot open a log" in str((await check_cluster(connect_clients(cluster))).problems)
+        await cluster.cut_power(1)
+        disk.rename("moved", f"{TOPIC}-0")
+        disk.flip_bit(f"{TOPIC}-0/{IDENTITY_FILE}", 20)
+        await cluster.start(1)
+        await cluster.until_in_sync()
+        assert await cluster.read() == RECORDS
+
+
+async def test_an_unreadable_log_that_is_moved_away_is_copied_again() -> None:
+    async with replicated_topic(NODES, SMALL) as cluster:
+        await cluster.fill(range(30))
+        await restart_with_unreadable_log(cluster, 2)
+        cluster.node(2).disk.rename(f"{TOPIC}-0", "moved")
+        await until_equal(cluster)
+        assert not broker_of(cluster, 2).replicas.has_unreadable_logs
 
 
 async def test_compacted_logs_with_a_transaction_repair_each_other_in_several_segments() -> None:
