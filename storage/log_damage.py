@@ -28,6 +28,10 @@ class LogDamage:
         self.on_change: Callbacks[()] = Callbacks()
         """Runs when there is new damage."""
 
+    def __contains__(self, segment: Segment) -> bool:
+        """Return whether a segment is suspect or has damaged ranges."""
+        return segment in self._segments
+
     def suspect(self, segment: Segment) -> None:
         """Note that a segment must be checked."""
         if segment not in self._suspects:

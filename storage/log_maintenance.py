@@ -1,6 +1,7 @@
 """Maintenance of a log: deletes expired segments and writes the checkpoint for the next start."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 
@@ -13,7 +14,7 @@ from ottla.storage.log_replay import save_snapshot, snapshot_of
 from ottla.storage.log_state import LogState
 from ottla.storage.retention import SegmentFacts, expired
 from ottla.storage.segment import Segment
-from ottla.storage.segment_check import Fingerprint
+from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX, Fingerprint
 
 INDEXES_WORTH_SAVING_BYTES = 1024 * 1024
 """Below this size, rebuilding the active segment's indexes at the start is faster than writing them at the stop."""
@@ -285,8 +286,33 @@ async def _remove_void(log: LogState) -> None:
         return
     assert log.files.void.isdisjoint(segment.name for segment in log.segments), f"{log.folder} uses a void segment"
     await log.files.remove_void()
-    for segment, following in pairwise(log.segments):
-        # Damage in the truncated bytes is the reason to distrust batches before them (`Segment.rescan`).
-        is_intact = not segment.damage and not log.damage.is_suspect(segment)
-        if segment.file.size > segment.size and following.has_durable_name and is_intact:
+    await _remove_truncated_bytes(log)
+
+
+async def _remove_truncated_bytes(log: LogState) -> None:
+    """Shorten the files of truncated segments, unless their last bytes may be the end of a misdirected write.
+
+    Damage in these bytes is the reason to distrust batches before them (`Segment.rescan`).
+    """
+    is_unchanged = log.unchanged()
+    for segment, following in pairwise(list(log.segments)):
+        if segment.file.size <= segment.size or not following.has_durable_name or segment in log.damage:
+            continue
+        needs_check = not segment.is_checked and await _has_truncated_damage(log, segment, is_unchanged)
+        if not is_unchanged():
+            return
+        if needs_check:
+            log.damage.suspect(segment)
+        if segment not in log.damage:
             segment.file.truncate(segment.size)
+
+
+async def _has_truncated_damage(log: LogState, segment: Segment, is_valid: Callable[[], bool]) -> bool:
+    """Read a segment's truncated bytes from the device. A missing file counts as damage. Raises OSError."""
+    try:
+        file = log.files.open_again(segment)
+    except FileNotFoundError:
+        return True
+    with contextlib.closing(file):
+        steps = segment.find_truncated_damage(file.read_uncached, MISDIRECTED_BYTES_MAX)
+        return bool(await log.disk.in_background(steps, is_valid))

@@ -30,7 +30,7 @@ from ottla.storage.log_replay import producers_at, replay
 from ottla.storage.log_state import LogState
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.segment import Segment
-from ottla.storage.segment_check import UNREADABLE, DamagedRange
+from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX, UNREADABLE, DamagedRange
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName, resolve
 from ottla.storage.work_steps import run_steps
@@ -63,7 +63,7 @@ class _Recovery(msgspec.Struct):
     epochs: LeaderEpochs = msgspec.field(default_factory=LeaderEpochs)
     """The leader epochs of the checkpoint."""
     dropped: bool = False
-    """Whether a lost end, or segments after a lost tail, were dropped. A new segment must then begin before any
+    """Whether bytes at the log's end were dropped, but are still on the disk. A new segment must then begin before any
     append. Otherwise the next start might find the dropped bytes and take them for a continuation.
     """
     notes: list[str] = msgspec.field(default_factory=list)
@@ -327,9 +327,13 @@ def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> 
         return
     elif valid_batch_from(segment.file, tail.position, size, first_offset=segment.base_offset, next_offset=end) is None:
         run.notes.append(f"{where}; {size - segment.size} bytes of a torn write were truncated")
-        segment.file.truncate(segment.size)
-        # A torn write is no damage, and casts no doubt on the batches before it.
-        segment.damage = [damaged for damaged in segment.damage if damaged.offsets]
+        damage = [damaged for damaged in segment.damage if damaged.offsets]
+        if damage and tail.position - damage[-1].stop <= MISDIRECTED_BYTES_MAX:
+            # The end of a misdirected write looks the same. The file keeps it, so that each check finds it again.
+            run.dropped = True
+        else:
+            segment.file.truncate(segment.size)
+            segment.damage = damage
         return
     elif run.is_unsynced_hole(segment, tail):
         run.notes.append(f"{where}; this was never written, and {size - segment.size} unsynced bytes were set aside")

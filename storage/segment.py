@@ -82,6 +82,7 @@ class Segment:
         "has_durable_name",
         "has_side_files",
         "has_transactions",
+        "is_checked",
         "last_append_ms",
         "max_timestamp",
         "max_timestamp_offset",
@@ -112,6 +113,8 @@ class Segment:
         """The producers as of the base offset, until they are written."""
         self.damage: list[DamagedRange] = []
         """What the last check has found. The indexes of a damaged segment lack these batches, and stay in memory."""
+        self.is_checked = False
+        """Whether a check has read all of it since it was opened or truncated."""
         self.fingerprint: Fingerprint | None = None
         self._interval = interval
         self._since_index = 0
@@ -387,7 +390,7 @@ class Segment:
         """
         self._index, self._times = OffsetIndex(self.base_offset), TimeIndex(self.base_offset)
         self._cursors.clear()
-        self._transactions, self.has_transactions, self.damage = None, False, []
+        self._transactions, self.has_transactions, self.damage, self.is_checked = None, False, [], True
         self.size, self.end_offset, self._since_index = 0, self.base_offset, 0
         self.max_timestamp = self.max_timestamp_offset = -1
         for result in self.check(read, span):
@@ -408,15 +411,21 @@ class Segment:
             yield
         if self.damage:
             self.end_offset = max(self.end_offset, self.damage[-1].end_offset)
-        if self._has_batches_after_damage:
-            # A damaged segment's file keeps the bytes that were truncated, because they may have its last damage.
-            truncated = Span(self.end_offset, None, self.size, self.file.size, span.gaps)
-            for result in SegmentCheck(read, truncated).results():
-                if isinstance(result, DamagedRange) and result.reason not in (NO_BYTES, NO_COPY):
-                    self._note_damage_after_end()
-                    break
-                yield
+        # A damaged segment's file keeps the bytes that were truncated, because they may have its last damage.
+        if self._has_batches_after_damage and (yield from self.find_truncated_damage(read, self.file.size)):
+            self._note_damage_after_end()
         return None
+
+    def find_truncated_damage(self, read: ReadAt, max_bytes: int) -> Steps[bool]:
+        """Return whether damage begins within `max_bytes` after the segment's end in its file. Raises OSError."""
+        truncated = Span(self.end_offset, None, self.size, self.file.size, self.name.gaps)
+        for result in SegmentCheck(read, truncated).results():
+            if result is not None and result.position > truncated.position + max_bytes:
+                break
+            if isinstance(result, DamagedRange) and result.reason not in (NO_BYTES, NO_COPY):
+                return True
+            yield
+        return False
 
     def twin(self) -> "Segment":
         """Return a second, empty object for the same files, which a thread can fill."""
@@ -429,7 +438,7 @@ class Segment:
         self.size, self.damage, self.has_transactions = twin.size, twin.damage, twin.has_transactions
         self.max_timestamp, self.max_timestamp_offset = twin.max_timestamp, twin.max_timestamp_offset
         self._cursors.clear()
-        self.has_side_files = False
+        self.has_side_files, self.is_checked = False, True
 
     def truncate(self, offset: int, newest: tuple[int, int], open_transactions: Mapping[int, int]) -> None:
         """Truncate the segment before the batch that contains `offset`, in memory only: the file keeps its bytes.
@@ -439,6 +448,7 @@ class Segment:
         """
         transactions = self.transactions(reads=BLOCKING)
         self.end_offset, self.size = self.truncation_point(offset)
+        self.is_checked = False
         if self.has_transactions:
             self.has_side_files = False
             self._transactions = transactions.truncated(self.end_offset, open_transactions)

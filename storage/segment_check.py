@@ -23,6 +23,8 @@ from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX, OffsetIndex
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH
 
 PAGE_BYTES = 4096
+MISDIRECTED_BYTES_MAX = 4 << 20
+"""The assumed limit of one write to a device, and so of the distance between the two batches that it tears."""
 UNREADABLE = "the disk cannot read it"
 NO_BYTES = "the file ends too early"
 NO_COPY = "a repair has found no copy"
