@@ -6,6 +6,7 @@ from ottla.common import formats
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError
+from ottla.storage.leader_epochs import EpochEnd
 from ottla.storage.segment_check import Fingerprint
 
 FILE_NAME = "log.checkpoint"
@@ -41,6 +42,8 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     """As in `LogDamage`."""
     fingerprints: dict[tuple[int, int], Fingerprint] = {}
     """By the sequence and the revision of their segments."""
+    superseding_end: EpochEnd | None = None
+    """As in `LogState`. Release 0.1.0 does not write it."""
 
 
 _decoder = msgspec.msgpack.Decoder(LogCheckpoint)

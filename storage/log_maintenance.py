@@ -119,6 +119,12 @@ class LogMaintenance:
         if self._saved is None or (self._saved.purged_offset or 0) < offset:
             await self.checkpoint()
 
+    async def raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
+        """Note durably that records will be missing because of later ones before `offset`, before they are."""
+        self._log.raise_superseding_end(offset, leader_epoch)
+        if self._saved is None or self._saved.superseding_end != self._log.superseding_end:
+            await self.checkpoint()
+
     async def replace(
         self, old: Sequence[Segment], rewritten: Segment, is_valid: Callable[[], bool], *, is_purge: bool = False
     ) -> bool:
@@ -217,6 +223,7 @@ def _checkpoint_of(log: LogState) -> LogCheckpoint:
         damaged_segments=_damaged_sequences(log),
         incomplete_from=log.damage.incomplete_from,
         fingerprints=_fingerprints(log),
+        superseding_end=log.superseding_end,
     )
 
 

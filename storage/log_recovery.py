@@ -23,7 +23,7 @@ from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import LogDamagedError, LogOfflineError, SegmentDamagedError, UnreadableFileError
 from ottla.storage.indexes import index_files
 from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX
-from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
+from ottla.storage.leader_epochs import UNDEFINED, UNDEFINED_EPOCH, EpochEnd, LeaderEpochs
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import producers_at, replay
@@ -152,6 +152,7 @@ def recover(
         producers=producers,
         clock_ms=now_ms,
         purged_offset=_purged_offset(saved, segments),
+        superseding_end=_superseding_end(saved, segments, epochs),
     )
     for segment in segments:
         state.damage.note_check(segment)
@@ -202,6 +203,14 @@ def _purged_offset(saved: LogCheckpoint | None, segments: Sequence[Segment]) -> 
         return saved.purged_offset
     compacted = (segment for segment in segments if segment.name.gaps and (segment.name.revision or saved is None))
     return max((segment.end_offset for segment in compacted), default=0)
+
+
+def _superseding_end(saved: LogCheckpoint | None, segments: Sequence[Segment], epochs: LeaderEpochs) -> EpochEnd:
+    """Return the stored superseding end. Without one, any closed segment of a compacted log may supersede records."""
+    if saved is not None and saved.superseding_end is not None:
+        return saved.superseding_end
+    purged_offset = _purged_offset(saved, segments)
+    return EpochEnd(epochs.latest_epoch, max(purged_offset, segments[-1].base_offset)) if purged_offset else UNDEFINED
 
 
 def _missing_first_segment(run: _Recovery, first: SegmentName, names: Sequence[SegmentName]) -> list[SegmentName]:

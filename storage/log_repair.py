@@ -32,6 +32,8 @@ class CopiedBatches(NamedTuple):
     purged_offset: int = 0
     """The purged offset of that log, if tombstones or markers may be missing at these offsets."""
     compacted_offset: int = 0
+    superseding_offset: int = 0
+    """The superseding end of that log."""
 
 
 class DamagedPart(NamedTuple):
@@ -234,6 +236,7 @@ class _Rewrite:
         """Tombstones and markers before it may be missing in what replaces the damage."""
         self._compacted_offset = job.log.first_dirty_offset
         """Compaction has processed both the log and the copies up to here."""
+        self._superseding_offset = 0
 
     async def replace_segment(self) -> None:
         """Write the new segment, check it, and replace the old one."""
@@ -289,6 +292,7 @@ class _Rewrite:
                 repaired.add_copies(copy.batches, offsets)
                 self._purged_offset = max(self._purged_offset, copy.purged_offset)
                 self._compacted_offset = min(self._compacted_offset, max(offsets.start, copy.compacted_offset))
+                self._superseding_offset = max(self._superseding_offset, copy.superseding_offset)
                 await log.disk.write_out(file)
         repaired.skip_deleted(offsets.start)
         if not is_complete:
@@ -313,6 +317,8 @@ class _Rewrite:
         log, old = self._log, self._old
         if old.damage:
             log.prepare_for_copies(self._compacted_offset, repaired.corrected(log.epochs))
+        if self._superseding_offset > 0:
+            log.raise_superseding_end(self._superseding_offset, log.epochs.latest_epoch)
         if is_purge := self._purged_offset > 0:
             await self._maintenance.raise_purged_offset(self._purged_offset)
         await self._maintenance.checkpoint()

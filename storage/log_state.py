@@ -15,7 +15,7 @@ from ottla.storage.disk import shortage
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, SegmentDamagedError
 from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX
-from ottla.storage.leader_epochs import LeaderEpochs
+from ottla.storage.leader_epochs import UNDEFINED, EpochEnd, LeaderEpochs
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_damage import LogDamage
 from ottla.storage.log_flush import FlushState, FlushTicket
@@ -42,6 +42,7 @@ class LogState:
 
     __slots__ = (
         "_published",
+        "_purged_offset",
         "clock_ms",
         "config",
         "damage",
@@ -56,10 +57,10 @@ class LogState:
         "metadata_level",
         "offline",
         "producers",
-        "purged_offset",
         "purges",
         "segments",
         "sequence",
+        "superseding_end",
         "truncations",
     )
 
@@ -77,6 +78,7 @@ class LogState:
         producers: ProducerStates,
         clock_ms: int,
         purged_offset: int = 0,
+        superseding_end: EpochEnd = UNDEFINED,
     ) -> None:
         self.disk = files.disk
         self.folder = files.folder
@@ -95,8 +97,11 @@ class LogState:
         self.log_end_offset = segments[-1].end_offset
         self.first_dirty_offset = first_dirty_offset
         """Compaction has processed everything before it."""
-        self.purged_offset = purged_offset
-        """Tombstones and transaction markers before it may have been removed, here or in the log that was copied."""
+        self._purged_offset = purged_offset
+        self.superseding_end = superseding_end
+        """The end of the records for which compaction may have removed older ones, here or in the log that was copied.
+        They are of this leader epoch or of earlier ones. A partial copy ends before it.
+        """
         self.purges = 0
         """The number of times that compaction has removed some since the log was opened."""
         self.flush_state = FlushState(files, segments, synced_offset)
@@ -125,6 +130,16 @@ class LogState:
     def active(self) -> Segment:
         """The segment that accepts appends."""
         return self.segments[-1]
+
+    @property
+    def purged_offset(self) -> int:
+        """Tombstones and transaction markers before it may have been removed, here or in the log that was copied.
+
+        Superseding records count as such once a later epoch has taken their offsets: their keys are gone, too.
+        """
+        epoch, end_offset = self.superseding_end
+        are_lost = self.epochs.epoch_at(end_offset - 1) > epoch
+        return max(self._purged_offset, end_offset if are_lost else 0)
 
     @property
     def needs_repair(self) -> bool:
@@ -352,7 +367,13 @@ class LogState:
 
     def raise_purged_offset(self, offset: int) -> None:
         """Raise `purged_offset`, which never falls; durable with the next checkpoint."""
-        self.purged_offset = max(self.purged_offset, offset)
+        self._purged_offset = max(self._purged_offset, offset)
+
+    def raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
+        """Raise `superseding_end`, which never falls; durable with the next checkpoint."""
+        if offset > self.superseding_end.end_offset:
+            self._purged_offset = self.purged_offset
+            self.superseding_end = EpochEnd(max(leader_epoch, self.superseding_end.epoch), offset)
 
     def compacted_to(self, offset: int) -> None:
         """Note that compaction has processed everything before `offset`."""

@@ -429,6 +429,18 @@ class PartitionLog:
         """Take over the purged offset of the log that is about to be copied. Raises DiskFullError, LogOfflineError."""
         await self._maintenance.raise_purged_offset(offset)
 
+    @property
+    def superseding_end(self) -> EpochEnd:
+        """The end of the records for which compaction may have removed older ones, here or in the copied log.
+
+        They are of this leader epoch or of earlier ones. A partial copy ends before it.
+        """
+        return self._state.superseding_end
+
+    async def raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
+        """Take over a leader's superseding end before its batches. Raises DiskFullError, LogOfflineError."""
+        await self._maintenance.raise_superseding_end(offset, leader_epoch)
+
     async def compact(
         self, *, high_watermark: int, now_ms: int, all_in_sync: bool = True, is_whole: bool = True
     ) -> CompactionResult:

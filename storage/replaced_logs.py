@@ -30,7 +30,7 @@ class ReplacedLog(NamedTuple):
     topic_id: UUID
     partition: int
     leader_epoch: int
-    """The partition's leader epoch when the log was replaced."""
+    """The partition's leader epoch when the log was replaced; 0 if it may have missed an unclean election."""
 
     @property
     def key(self) -> LogKey:

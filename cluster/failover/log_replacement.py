@@ -4,7 +4,7 @@
 2. The controller takes it out of the ISR and the ELR: a partial copy must not be elected.
 3. The log is renamed, and the replica follows with an empty one.
 4. The old log is deleted once the new one is in the ISR, and was read back from the disk without damage. It becomes a
-   stray log instead after an unclean election, or if the replica is reassigned before that.
+   stray log instead if it is from before an unclean election, or if the replica is reassigned before that.
 
 A replica whose folder was removed takes the same steps, without an old log. It stays offline while no other node leads.
 """
@@ -141,15 +141,17 @@ class LogReplacement:
     async def _replace(self, requests: dict[TopicIdPartition, _Request]) -> None:
         """Replace logs with empty ones. After an OttlaError, the replicas continue with the logs that they have."""
         image, node_id = self._metadata.image, self._incarnation.node_id
-        topics, epochs, electable = {}, {}, set()
+        topics, epochs, electable, unconfirmed = {}, {}, set(), set()
         for identity, request in requests.items():
             del self._requests[identity]
             partition = image.partition(*identity)
             if partition and node_id in partition.replicas and partition.leader not in (NO_LEADER, node_id):
                 topics[identity], epochs[identity] = image.topics_by_id[identity.topic_id].name, partition.leader_epoch
-                if identity not in self._replicas:
-                    # A log that cannot be opened may have records from before any unclean election.
+                replica = self._replicas.get(identity)
+                if replica is None or (replica.predates_unclean_election and node_id not in partition.isr):
+                    # It may have the last copy of records from before an unclean election.
                     epochs[identity] = 0
+                    unconfirmed.add(identity)
                 if request.may_be_in_sync or node_id in partition.isr or node_id in partition.elr:
                     electable.add(identity)
         with self._follower.suspended(topics):
@@ -158,7 +160,7 @@ class LogReplacement:
                 if identity not in refused:
                     log_identity = LogIdentity(topic, str(identity.topic_id), identity.partition)
                     await self._old_logs.replace_log(
-                        log_identity, epochs[identity], may_be_finished=identity in electable
+                        log_identity, epochs[identity], may_be_finished=identity in electable or identity in unconfirmed
                     )
                     self._removal_due.set()
                     self._lines.write(

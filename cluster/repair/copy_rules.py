@@ -34,6 +34,8 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
     """It is being copied again, and its previous log is set aside."""
     is_old_log: bool = False
     """This is such a previous log."""
+    superseding_offset: int = 0
+    """The end of the records for which compaction may have removed older ones, also in a log that it has copied."""
 
 
 class ReplicaCopy(Struct, frozen=True):

@@ -168,6 +168,7 @@ def _state_of(opened: PartitionLog) -> ReplicaState:
         compacted_offset=opened.compacted_offset,
         is_damaged=opened.is_damaged,
         may_lack_epochs=not opened.repair.knows_all_batches,
+        superseding_offset=opened.superseding_end.end_offset,
     )
 
 
@@ -239,7 +240,7 @@ class CopySearch:
                 purged_offset = state.purged_offset if state.purged_offset > offsets.start else 0
                 self._purged_offset = max(self._purged_offset, purged_offset)
                 self._compacted_offset = min(self._compacted_offset, max(offsets.start, state.compacted_offset))
-                yield CopiedBatches(copy.batches, purged_offset, state.compacted_offset)
+                yield CopiedBatches(copy.batches, purged_offset, state.compacted_offset, state.superseding_offset)
             offsets = range(next_offset, offsets.stop)
 
     async def can_repair(self, offsets: range) -> bool:

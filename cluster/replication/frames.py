@@ -46,6 +46,8 @@ class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """`Purge.number` of this leader epoch if the whole log was copied since then, otherwise -1. None in 0.1.0."""
     last_crc: int | None = None
     """The CRC of the last batch, unless the follower knows that it is committed (`last_batch`)."""
+    superseding_offset: int | None = None
+    """The last `PartitionData.superseding_offset` of this leader epoch that the follower has stored. None in 0.1.0."""
 
 
 class Purge(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -106,6 +108,8 @@ class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The producer state before `local_start_offset`, for a follower that starts there. It may be empty."""
     purge: Purge | None = None
     """The follower cannot continue its log. It begins again with an empty one, and resubscribes."""
+    superseding_offset: int = 0
+    """The next batches may lack records because of later ones before it. The follower stores it and resubscribes."""
 
 
 class LeaderFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -132,6 +136,7 @@ class PartitionDataIn(msgspec.Struct, frozen=True, array_like=True, gc=False):
     times: AppendTimes | None = None
     producers: bytes = b""
     purge: Purge | None = None
+    superseding_offset: int = 0
 
 
 encode = msgspec.msgpack.Encoder().encode

@@ -180,6 +180,7 @@ class LeaderSession:
             granted=request.granted,
             waits_for_room=request.waits_for_room,
             purges=partition.log.purges,
+            superseding_offset=request.superseding_offset,
             on_append=lambda: self._note_append(number),
             on_commit=lambda: self._note_commit(number),
         )
@@ -286,6 +287,10 @@ class LeaderSession:
         times = None
         end = partition.log.log_end_offset
         if subscription.next_offset < end and not subscription.waits_for_room:
+            stored, superseding_offset = subscription.superseding_offset, partition.log.superseding_end.end_offset
+            if stored is not None and max(stored, subscription.next_offset) < superseding_offset:
+                self._close(number)
+                return PartitionData(number, 0, 0, superseding_offset=superseding_offset)
             catches_up = subscription.next_offset < state.high_watermark
             try:
                 read = self._next_batches(subscription, room)

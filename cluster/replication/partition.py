@@ -131,6 +131,17 @@ class Partition:
         return self.role.leader_epoch
 
     @property
+    def predates_unclean_election(self) -> bool:
+        """Whether the log has got nothing from a leader since the last unclean election."""
+        return self.unclean_epoch > max(self.log.latest_epoch, self.log.superseding_end.epoch, 0)
+
+    @property
+    def may_have_lost_superseding_records(self) -> bool:
+        """Whether this is a partial copy of a compacted log whose rest an unclean election may have lost."""
+        epoch, end_offset = self.log.superseding_end
+        return self.log.log_end_offset < end_offset and epoch < self.unclean_epoch
+
+    @property
     def has_room(self) -> bool:
         """Return whether this node's disk has space for partitions to grow."""
         return not self._guard.full

@@ -54,6 +54,7 @@ DISK_FULL_PAUSE_S = 1.0
 # An idle follower sends keepalives: a broken connection is detected only by sending.
 KEEPALIVE_S = 1.0
 REPORT_APPENDED_BYTES = WINDOW_BYTES // 8
+_SUPERSEDED_BY_LOST = "compaction may have removed values in favour of records that are lost"
 
 
 class _FollowedPartition(msgspec.Struct, eq=False):
@@ -71,6 +72,8 @@ class _FollowedPartition(msgspec.Struct, eq=False):
     """Whether records were refused because the disk is full."""
     retry_timer: asyncio.TimerHandle | None = None
     purge_number: int = -1
+    """As in `Subscribe`."""
+    superseding_offset: int = 0
     """As in `Subscribe`."""
 
 
@@ -123,7 +126,8 @@ class ReplicaFetcher:
         self._wake = asyncio.Event()
         self._grants = Grants(quota, self._wake.set)
         self._has_partitions = asyncio.Event()
-        self._diverged: dict[int, tuple[int, int] | Purge] = {}
+        self._diverged: dict[int, tuple[int, int] | Purge | int] = {}
+        """By subscription: the leader's `diverged_at`, `purge` or `superseding_offset`."""
         self._has_diverged = asyncio.Event()
 
     @property
@@ -236,6 +240,10 @@ class ReplicaFetcher:
                 await stream.send(encode(frame))
 
     def _next_frame(self, crcs: dict[TopicIdPartition, int | None]) -> FollowerFrame | None:
+        for identity in crcs:
+            if identity in self._to_subscribe and self._following[identity].partition.may_have_lost_superseding_records:
+                del self._to_subscribe[identity]
+                self._copy_again(self._following[identity], _SUPERSEDED_BY_LOST)
         subscribe = [
             self._subscription(identity, crc) for identity, crc in crcs.items() if identity in self._to_subscribe
         ]
@@ -288,6 +296,7 @@ class ReplicaFetcher:
             local_start_offset=log_.local_start_offset,
             purge_number=following.purge_number,
             last_crc=last_crc,
+            superseding_offset=following.superseding_offset,
         )
 
     def _ack(self, identity: TopicIdPartition) -> ReplicaAck | None:
@@ -306,11 +315,11 @@ class ReplicaFetcher:
                 following = self._by_number.get(data.subscription)
                 if following is None:
                     continue
-                if (divergence := data.diverged_at or data.purge) is None:
-                    self._apply_update(following, data)
-                else:
+                if divergence := data.diverged_at or data.purge or data.superseding_offset:
                     self._diverged[data.subscription] = divergence
                     self._has_diverged.set()
+                else:
+                    self._apply_update(following, data)
             # Smaller amounts are sent with the next acknowledgement: a frame for every record would double what the
             # leader reads.
             if self._appended_bytes - self._reported_appended_bytes >= REPORT_APPENDED_BYTES:
@@ -348,6 +357,8 @@ class ReplicaFetcher:
                     continue
                 if isinstance(divergence, Purge):
                     await self._begin_copy(following, divergence)
+                elif isinstance(divergence, int):
+                    await self._store_superseding_end(following, divergence)
                 else:
                     await self._truncate_diverged(following, divergence)
 
@@ -363,6 +374,15 @@ class ReplicaFetcher:
                 following.purge_number = purge.number
                 self._subscribe_soon(following.partition.identity)
 
+    async def _store_superseding_end(self, following: _FollowedPartition, offset: int) -> None:
+        """Note durably that the log is a partial copy until it reaches `offset`, before it gets compacted batches."""
+        number = following.number
+        with self._reporting_errors(following):
+            await following.partition.log.raise_superseding_end(offset, following.leader_epoch)
+            following.superseding_offset = offset
+            if self._by_number.get(number) is following:
+                self._subscribe_soon(following.partition.identity)
+
     def _copy_again(self, following: _FollowedPartition, reason: str) -> None:
         self._replicas.copy_again(following.partition.identity, reason, may_be_in_sync=False)
         self._resubscribe_later(following, RESUBSCRIBE_MAX_S)
@@ -373,13 +393,15 @@ class ReplicaFetcher:
         with self._reporting_errors(following):
             target = _common_end(partition, *diverged_at)
             plan = await partition.log.plan_truncation(target)
-            if self._by_number.get(number) is following:
+            was_committed = target < max(partition.high_watermark, partition.log.compacted_offset)
+            must_copy_again = was_committed and partition.log.config.compacts
+            becomes_stray_log = must_copy_again and partition.predates_unclean_election
+            if self._by_number.get(number) is following and not becomes_stray_log:
                 await self._truncations.before_truncation(partition, target)
             if self._by_number.get(number) is not following:
                 return
-            was_committed = target < max(partition.high_watermark, partition.log.compacted_offset)
-            if was_committed and partition.log.config.compacts:
-                self._copy_again(following, "compaction may have removed values in favour of records that are lost")
+            if must_copy_again:
+                self._copy_again(following, _SUPERSEDED_BY_LOST)
                 return
             self._truncate(partition, target, plan)
             if was_committed:

@@ -2,7 +2,7 @@
 
 It keeps its own records, and fills the offsets that it lacks with empty batches. The metadata lists these gaps first,
 so that readers get their records from the store. All this needs only the metadata, never the store.
-A partial copy of a compacted log continues after its purged offset in the same way.
+A partial copy of a compacted log continues after its purged offset and its superseding end in the same way.
 """
 
 from collections.abc import Sequence
@@ -46,11 +46,12 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
         _fill(partition, missing, epoch, now_ms)
         # Only committed records are uploaded or deleted.
         partition.count_as_committed(min(missing.start, missing.stop))
-    # An unclean election may choose a partial copy, which lacks records whose tombstones were beyond its end. Replicas
-    # that still have such records must end before its purged offset, and those that have copied it again must not.
-    # A download brings these offsets by itself.
+    # An unclean election may choose a partial copy, which lacks records whose tombstones or newer values were beyond
+    # its end. Replicas that still have such records must end before its purged offset, and those that have copied it
+    # again must not. The empty batches raise that offset to the superseding end. A download brings these offsets.
     if not remote.is_downloading:
-        _fill(partition, range(log.log_end_offset, log.purged_offset), epoch, now_ms)
+        end_offset = max(log.purged_offset, log.superseding_end.end_offset)
+        _fill(partition, range(log.log_end_offset, end_offset), epoch, now_ms)
     return True
 
 

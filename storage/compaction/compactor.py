@@ -252,6 +252,9 @@ class _Run:
                     purged_offset = max(purged_offset, copying.purged_offset)
             await log.disk.sync([rewritten.file])
             maintenance = self._compactor.maintenance
+            if not self._is_valid():
+                raise _Interrupted
+            await maintenance.raise_superseding_end(rules.latest.end_offset, log.epochs.latest_epoch)
             if purged_offset:
                 await maintenance.raise_purged_offset(purged_offset)
             if not await maintenance.replace(group, rewritten, self._is_valid, is_purge=purged_offset > 0):

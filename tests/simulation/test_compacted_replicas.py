@@ -1,6 +1,7 @@
 """All replicas of a compacted log give the same final values, although each compacts on its own."""
 
 import asyncio
+from unittest import mock
 
 import pytest
 
@@ -8,6 +9,7 @@ from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
 from ottla.storage.log_directory import STRAY_SUFFIX
+from ottla.storage.replaced_logs import ReplacedLogs
 from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.transactions.clients import RawProducer
@@ -147,6 +149,7 @@ async def test_a_replica_copies_again_if_it_has_compacted_for_records_that_an_un
         await cluster.change(ElectLeaders(unclean=True))
         await cluster.start(1)
         assert await values_on(cluster, 1, 2) == {b"k": b"survives", b"next": b"last"}
+        await until(lambda: not cluster.folders(1, "-replaced"), LIMIT_S, "the end of the copy")
         assert len(cluster.folders(1, STRAY_SUFFIX)) == 1
 
 
@@ -192,3 +195,91 @@ async def test_a_replica_that_ends_where_an_elected_partial_copy_ends_does_not_k
         await cluster.start(1)
         assert await values_on(cluster, 5, 1) == {b"kept": b"new"}
         assert await values_on(cluster, 1, 5) == {b"kept": b"new"}
+
+
+async def copy_without_a_superseded_value(cluster: ReplicatedTopic) -> int:
+    """Node 1 is down with the old value of a key. Node 5 has copied past that from node 4, but not up to the new one.
+
+    Returns where the log of node 1 ends.
+    """
+    await compact(cluster, 1)
+    await cluster.write("old", key="replaced")
+    await cluster.write("new", key="kept")
+    stale_end = cluster.replica().log.log_end_offset
+    await cluster.kill(1)
+    await cluster.move_to(4)
+    await compact(cluster, 1)
+    await cluster.write("last", key="copied")
+    end_offset = cluster.replica().log.log_end_offset
+    await cluster.write("new", key="replaced")
+    await compact(cluster)
+    await cluster.move_to(4, 5)
+    partial = cluster.replica_on(5)
+    assert not partial.log.purged_offset
+    cluster.split(4, 5)
+    await cluster.write("lost", key="other")
+    await until(lambda: cluster.registration.isr == (4,), LIMIT_S, "a smaller ISR")
+    # As if the copy had only got this far.
+    partial.truncate(end_offset)
+    broker = cluster.node(5).broker
+    assert broker is not None
+    broker.replicas.request_flush(partial)
+    await broker.replicas.save_high_watermarks()
+    await cluster.change_assignment(4, 5, 1)
+    return stale_end
+
+
+async def lose_the_leader(cluster: ReplicatedTopic) -> None:
+    await cluster.kill(4)
+    await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
+    cluster.heal_all()
+
+
+@pytest.mark.parametrize("restarts", ["never", "before the election", "after the election"])
+async def test_a_stale_replica_sets_a_value_aside_that_an_elected_partial_copy_lacks(restarts: str) -> None:
+    async with replicated_topic((4, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=5) as cluster:
+        await copy_without_a_superseded_value(cluster)
+        await lose_the_leader(cluster)
+        if restarts == "before the election":
+            await cluster.cut_power(5)
+            await cluster.start(5)
+        await cluster.change(ElectLeaders(unclean=True))
+        await cluster.write("first", key="other")
+        if restarts == "after the election":
+            await cluster.cut_power(5)
+            await cluster.start(5)
+        await cluster.start(1)
+        assert await values_on(cluster, 5, 1) == {b"kept": b"new", b"copied": b"last"}
+        assert await values_on(cluster, 1, 5) == {b"kept": b"new", b"copied": b"last"}
+        await until(lambda: not cluster.folders(1, "-replaced"), LIMIT_S, "the end of the copy")
+        (stray,) = cluster.folders(1, STRAY_SUFFIX)
+        files = cluster.node(1).disk.files()
+        assert any(b"replaced" in files[path] for path in files if path.startswith(stray) and path.endswith(".log"))
+
+
+async def test_a_partial_copy_gets_a_superseded_value_from_an_elected_stale_replica() -> None:
+    async with replicated_topic((4, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=5) as cluster:
+        stale_end = await copy_without_a_superseded_value(cluster)
+        cluster.replica_on(5).truncate(stale_end)
+        await lose_the_leader(cluster)
+        await cluster.start(1)
+        await cluster.kill(5)
+        await until(lambda: cluster.broker.image.brokers[5].fenced, LIMIT_S, "the fencing of node 5")
+        await cluster.change(ElectLeaders(unclean=True))
+        await cluster.start(5)
+        assert await values_on(cluster, 1, 5) == {b"kept": b"new", b"replaced": b"old"}
+        assert await values_on(cluster, 5, 1) == {b"kept": b"new", b"replaced": b"old"}
+
+
+async def test_a_lagging_follower_continues_its_log_from_a_complete_copy_of_a_compacted_log() -> None:
+    async with replicated_topic((4, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=5) as cluster:
+        await copy_without_a_superseded_value(cluster)
+        await cluster.kill(5)
+        cluster.heal_all()
+        await cluster.start(5)
+        await cluster.until_in_sync(4, 5)
+        await cluster.kill(4)
+        await until(lambda: cluster.registration.leader == 5, LIMIT_S, "a clean failover")
+        with mock.patch.object(ReplacedLogs, "replace_log", side_effect=AssertionError("the log is copied again")):
+            await cluster.start(1)
+            assert await values_on(cluster, 1, 5) == {b"kept": b"new", b"copied": b"last", b"replaced": b"new"}

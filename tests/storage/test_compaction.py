@@ -478,7 +478,8 @@ async def test_a_rewritten_segment_is_discarded_if_the_log_is_truncated_while_it
     log = new_log(disk)
     for number in range(4):
         log.append_as_leader(batch(b"%d" % number, key=b"k"), 0, NOW_MS)
-    await log.checkpoint()
+    # This writes the checkpoint, so the compaction waits only for the swap.
+    await log.raise_superseding_end(4, 0)
     async with asyncio.TaskGroup() as tasks, log._maintenance.lock:
         compaction = tasks.create_task(log.compact(high_watermark=4, now_ms=NOW_MS))
         await asyncio.sleep(1)

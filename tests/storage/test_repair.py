@@ -428,13 +428,14 @@ async def test_copies_between_two_ranges_without_a_copy_are_trusted() -> None:
 @pytest.mark.parametrize("loses_checkpoint", [False, True])
 async def test_a_repair_takes_over_the_purged_offset_of_its_copies(loses_checkpoint: bool) -> None:
     async def copies(offsets: range) -> AsyncIterator[CopiedBatches | range]:
-        yield CopiedBatches(batches_of(intact)[offsets.start][2], purged_offset=4, compacted_offset=10)
+        yield CopiedBatches(batches_of(intact)[offsets.start][2], 4, compacted_offset=10, superseding_offset=9)
 
     intact, log = await plain_log(), await plain_log()
     state_of(log).compacted_to(10)
     disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)
     await repair(log, copies)
     assert (log.purged_offset, log.purges, log.compacted_offset) == (4, 1, 10)
+    assert log.superseding_end.end_offset == 9
     if loses_checkpoint:
         disk_of(log).flip_bit("t-0/log.checkpoint", 20)
     assert restart(log).purged_offset >= 4
