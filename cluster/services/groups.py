@@ -330,23 +330,17 @@ class GroupService:
             return dict(offsets)
         return {partition: offsets.get(partition, NO_OFFSET) for partition in partitions}
 
-    def describe(self, caller: Caller, group_id: str) -> GroupView:
-        """Return the state of a classic group. Raises GroupIdNotFoundError."""
+    def describe(self, caller: Caller, group_id: str) -> GroupView | ConsumerGroupView:
+        """Return the state of a classic or a KIP-848 group. Raises GroupIdNotFoundError."""
         self._authorize(caller, "DescribeGroups", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         if not coordinator.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
-        view = described(coordinator, group_id)
-        if view.group_type != CLASSIC:
+        default = self._settings.current().consumer_assignors[0]
+        view = describe_consumer_group(coordinator, group_id, default) or described(coordinator, group_id)
+        if isinstance(view, GroupView) and view.group_type != CLASSIC:
             raise GroupIdNotFoundError(f"Group {group_id} is not a classic group.")
         return view
-
-    def describe_any(self, caller: Caller, group_id: str) -> GroupView | ConsumerGroupView:
-        """Return the state of a group of either type. Raises GroupIdNotFoundError."""
-        self._authorize(caller, "DescribeGroups", group_id)
-        coordinator = self._coordinators.shard(group_id).require_loaded()
-        default = self._settings.current().consumer_assignors[0]
-        return describe_consumer_group(coordinator, group_id, default) or self.describe(caller, group_id)
 
     def describe_consumer(self, caller: Caller, group_id: str) -> ConsumerGroupView:
         """Return the state of a KIP-848 group. Raises GroupIdNotFoundError."""

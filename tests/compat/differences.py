@@ -41,8 +41,11 @@ DIFFERENCES: dict[str, tuple[Any, str]] = {
         [["GROUP_ID_NOT_FOUND", []], ["NONE", ["NONE"]], *[["GROUP_ID_NOT_FOUND", []]] * 3],
         "a group that has neither members nor positions any more is gone at once, not at the next clean-up",
     ),
+    # The second change: DescribeGroups also describes KIP-848 groups.
     "bridge: a new member among classic ones": (
-        _changed("bridge: a new member among classic ones", (9, ["ILLEGAL_GENERATION"])),
+        _changed(
+            "bridge: a new member among classic ones", (9, ["ILLEGAL_GENERATION"]), (-2, ["NONE", "Stable", "consumer"])
+        ),
         "nobody commits with the generation that it had before its last join (KIP-1251 is not there yet)",
     ),
     "bridge: refusals": (

@@ -129,7 +129,7 @@ class Group:
             found.protocol_type,
             found.protocol_data,
             [
-                [each.group_instance_id, each.client_id, each.client_host, each.member_assignment.decode()]
+                [each.group_instance_id, each.client_id, each.client_host, each.member_assignment.decode("latin-1")]
                 for each in found.members
             ],
         ]

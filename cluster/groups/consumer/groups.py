@@ -182,7 +182,7 @@ class ConsumerGroups:
         return GroupStep()
 
     def describe(self, group_id: str) -> GroupView:
-        """Return a group without its members, which only ConsumerGroupDescribe shows."""
+        """Return a group without its members, which `describe_consumer_group` adds."""
         return GroupView(group_id, CONSUMER, self.groups[group_id].committed.phase.value, PROTOCOL_TYPE, "")
 
     def member_count(self, group_id: str) -> int:

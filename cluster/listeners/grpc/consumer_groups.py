@@ -3,14 +3,14 @@ for classic groups.
 """
 
 from collections.abc import Iterable, Iterator
-from uuid import UUID
 
 from ottla.cluster.groups.kind import CLASSIC, CONSUMER
 from ottla.cluster.groups.settings import ConsumerTimes
 from ottla.cluster.groups.views import ConsumerGroupView, ConsumerMemberView
+from ottla.cluster.listeners.assignments import encoded_assignment
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.v1 import groups_pb2 as pb
-from ottla.wire.consumer_protocol import PROTOCOL_TYPE, VERSION, ConsumerProtocolAssignment, SubscribedPartitions, write
+from ottla.wire.consumer_protocol import PROTOCOL_TYPE
 from ottla.wire.messages.consumer_group_heartbeat import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
@@ -99,21 +99,4 @@ def _member(view: ConsumerMemberView, image: MetadataImage) -> pb.DescribedMembe
         subscribed_topics=member.topics,
         subscribed_regex=member.regex,
         rack_id=member.rack_id,
-    )
-
-
-def encoded_assignment(partitions: Iterable[tuple[UUID, int]], image: MetadataImage) -> bytes:
-    """Return partitions in the encoding of Kafka's consumer protocol, without those of deleted topics."""
-    topics: dict[str, list[int]] = {}
-    for topic_id, number in sorted(partitions):
-        topic = image.topics_by_id.get(topic_id)
-        if topic is not None:
-            topics.setdefault(topic.name, []).append(number)
-    return write(
-        ConsumerProtocolAssignment(
-            assigned_partitions=tuple(
-                SubscribedPartitions(topic=name, partitions=tuple(numbers)) for name, numbers in topics.items()
-            )
-        ),
-        VERSION,
     )

@@ -256,7 +256,7 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             return await described_share_group(
                 group_id, await self._shares.describe(caller, group_id), self._metadata.image
             )
-        group = self._groups.describe_any(caller, group_id)
+        group = self._groups.describe(caller, group_id)
         return (
             described_consumer(group, self._metadata.image)
             if isinstance(group, ConsumerGroupView)

@@ -127,7 +127,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "DeleteOffsets": _DELETE_OFFSETS,
     "DescribeGroups": Requirement(
         {GROUP: Operation.DESCRIBE},
-        "To describe a KIP-848 group or a share group over gRPC, the client needs the rights of ConsumerGroupDescribe.",
+        "To describe a KIP-848 group or a share group, the client needs the rights of ConsumerGroupDescribe.",
     ),
     "ConsumerGroupDescribe": Requirement(
         {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE},

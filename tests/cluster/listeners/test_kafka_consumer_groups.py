@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from ottla.client.consumer_protocol import decode_assignment, decode_subscription
 from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError, NotCoordinatorError
 from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.groups.consumer.reconciliation import NOTHING
@@ -149,11 +150,25 @@ async def test_a_deleted_topic_is_omitted_from_a_description() -> None:
     assert found.members[0].assignment.topic_partitions == ()
 
 
-async def test_classic_describe_does_not_find_a_consumer_group() -> None:
+@pytest.mark.parametrize("version", [0, 6])
+async def test_describe_groups_shows_a_consumer_group_as_a_classic_one(version: int) -> None:
+    listener, request = ListenerUnderTest(), DescribeGroupsRequest(groups=(G,))
+    listener.harness.join("m1")
+    (group,) = (await listener.admin.describe(client(version), request)).groups
+    assert (group.error_code, group.group_state, group.protocol_type) == (0, "Stable", "consumer")
+    (member,) = group.members
+    assert member.member_id == "m1"
+    assert decode_subscription(member.member_metadata).topics == ("t",)
+    assert decode_assignment(member.member_assignment) == (("t", 0), ("t", 1), ("t", 2))
+    listener.harness.join("m2")
+    (group,) = (await listener.admin.describe(client(version), request)).groups
+    assert group.group_state == "CompletingRebalance"
+    assert [len(decode_assignment(member.member_assignment)) for member in group.members] == [3, 0]
+
+
+async def test_a_consumer_group_is_listed_with_its_type() -> None:
     listener = ListenerUnderTest()
     listener.harness.join("m1")
-    (found,) = (await listener.admin.describe(client(6), DescribeGroupsRequest(groups=(G,)))).groups
-    assert found.error_code == ErrorCode.GROUP_ID_NOT_FOUND
     for wanted, count in ((("Consumer",), 1), (("classic",), 0), ((), 1)):
         listed = await listener.admin.list_all(client(5), ListGroupsRequest(types_filter=wanted))
         assert len(listed.groups) == count

@@ -5,12 +5,12 @@ from typing import Any
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.kind import CONSUMER
+from ottla.cluster.listeners.assignments import visible_assignment
 from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER, RequestAccess, Resource
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID
 from ottla.v1 import admin_pb2, groups_pb2, messaging_pb2
-from ottla.wire.consumer_protocol import VERSION, ConsumerProtocolAssignment, read, write
 
 CallHandler = Callable[[Any], Awaitable[Any]]
 """Answers a request, which must contain only what the caller may do."""
@@ -223,14 +223,8 @@ async def _hide_topics(access: RequestAccess, group: groups_pb2.DescribedGroup, 
             error = AuthorizationError.of_group_topic(access.caller, group.group_id)
             group.CopyFrom(groups_pb2.DescribedGroup(group_id=group.group_id, error=to_proto(error)))
             return
-        member.assignment = await _visible_assignment(access, member.assignment)
-        member.target_assignment = await _visible_assignment(access, member.target_assignment)
-
-
-async def _visible_assignment(access: RequestAccess, encoded: bytes) -> bytes:
-    assignment = read(ConsumerProtocolAssignment, encoded)
-    assignment.assigned_partitions = await access.visible_items(assignment.assigned_partitions, _topic_of)
-    return write(assignment, VERSION)
+        member.assignment = await visible_assignment(access, member.assignment)
+        member.target_assignment = await visible_assignment(access, member.target_assignment)
 
 
 async def _one_transactional_id(access: RequestAccess, request: Any, handler: CallHandler) -> Any:

@@ -4,6 +4,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.errors import GroupIdNotFoundError
 from ottla.cluster.groups.kind import GroupView
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint
+from ottla.cluster.listeners.kafka.classic_descriptions import as_classic_group
 from ottla.cluster.listeners.kafka.group_versions import GROUP_KEY, MANY_KEYS, TRANSACTION_KEY
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.transaction_versions import known_code
@@ -33,7 +34,7 @@ DEAD = "Dead"
 class KafkaGroupAdmin:
     """Answers the group requests of Kafka's tools: find, list, describe, delete.
 
-    `metadata` provides the addresses of coordinators.
+    `metadata` provides the addresses of coordinators and the names of topics.
     """
 
     def __init__(
@@ -89,7 +90,10 @@ class KafkaGroupAdmin:
         for group_id in request.groups:
             await yield_budget.pause()
             try:
-                group = _described(self._groups.describe(client.caller, group_id))
+                view = self._groups.describe(client.caller, group_id)
+                group = (
+                    _described(view) if isinstance(view, GroupView) else as_classic_group(view, self._metadata.image)
+                )
             except GroupIdNotFoundError as error:
                 group = DescribedGroup(group_id=group_id, group_state=DEAD)
                 if client.api_version >= NOT_FOUND_IS_AN_ERROR:

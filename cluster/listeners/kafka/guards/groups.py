@@ -4,12 +4,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
+from ottla.cluster.listeners.assignments import visible_assignment
+from ottla.cluster.listeners.kafka.classic_descriptions import DescribedConsumerGroup
 from ottla.cluster.listeners.kafka.group_versions import MANY_KEYS, TRANSACTION_KEY
 from ottla.cluster.listeners.kafka.guards.guarded_request import GuardedRequest, KafkaGuard
 from ottla.cluster.listeners.kafka.request import error_fields
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER, RequestAccess
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID
+from ottla.wire.consumer_protocol import ConsumerProtocolSubscription, read
 from ottla.wire.messages import consumer_group_describe as consumer_groups
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from ottla.wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
@@ -68,14 +71,28 @@ async def _find_coordinator(guarded: GuardedRequest, request: FindCoordinatorReq
 async def _describe_groups(guarded: GuardedRequest, request: DescribeGroupsRequest) -> Response:
     request.groups, denied = await guarded.access.split_items(request.groups, lambda name: (GROUP, name))
     response: DescribeGroupsResponse = await guarded.pass_on(request)
-    yield_budget = YieldBudget()
+    groups, yield_budget = [], YieldBudget()
     for group in response.groups:
         await yield_budget.pause()
         group.authorized_operations = guarded.access.operations(GROUP, group.group_id, group.authorized_operations)
-    response.groups += await collect_in_pieces(
-        DescribedGroup(group_id=name, **error_fields(error)) for name, error in denied
-    )
+        if isinstance(group, DescribedConsumerGroup):
+            group = await _hide_topics(guarded.access.as_request("ConsumerGroupDescribe"), group, yield_budget)
+        groups.append(group)
+    refused = (DescribedGroup(group_id=name, **error_fields(error)) for name, error in denied)
+    response.groups = (*groups, *await collect_in_pieces(refused))
     return response
+
+
+async def _hide_topics(access: RequestAccess, group: DescribedGroup, yield_budget: YieldBudget) -> DescribedGroup:
+    """Apply the rule of `_without_hidden_topics` to a KIP-848 group in DescribeGroups."""
+    for member in group.members:
+        await yield_budget.pause()
+        subscription = read(ConsumerProtocolSubscription, member.member_metadata)
+        if await access.first_denial(TOPIC, subscription.topics) is not None:
+            error = AuthorizationError.of_group_topic(access.caller, group.group_id)
+            return DescribedGroup(group_id=group.group_id, **error_fields(error))
+        member.member_assignment = await visible_assignment(access, member.member_assignment)
+    return group
 
 
 async def _describe_consumer_groups(

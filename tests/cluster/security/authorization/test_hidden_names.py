@@ -117,6 +117,7 @@ async def test_a_group_does_not_reveal_hidden_topics() -> None:
         for is_visible in (True, False):
             for each in (
                 await node.call(ConsumerGroupDescribeRequest(group_ids=("g",))),
+                await node.call(DescribeGroupsRequest(groups=("g",))),
                 await node.call_grpc("DescribeGroups", groups_pb2.DescribeGroupsRequest(group_ids=["g"])),
             ):
                 assert ("orders" in str(each), "secret" in str(each)) == (is_visible, False)
