@@ -174,6 +174,13 @@ class ClusterView:
         finally:
             done.set_result(None)
 
+    async def refresh_if_changed(self) -> None:
+        """Update the known topics if the metadata has changed. Finding that out costs the same for any number of
+        partitions. Raises NoBrokerError.
+        """
+        if (await self._metadata_of([""])).metadata_offset > self._metadata_offset:
+            await self.refresh(())
+
     async def _metadata_of(self, topics: Sequence[str]) -> pb.GetMetadataResponse:
         request = pb.GetMetadataRequest(topics=topics)
         return await self.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))

@@ -181,6 +181,7 @@ class Consumer(ConsumerPositions):
         """
         await self._background.start()
         self._background.spawn(self._reader.run_subscriptions())
+        self._background.spawn(self._reader.watch_leaders())
         if self._group is not None:
             self._background.spawn(self._group.membership.run_heartbeats())
             self._background.spawn(self._group.membership.watch_member())

@@ -45,7 +45,8 @@ class FetchLink:
         self._unsubscribe: list[common_pb2.TopicPartition] = []
         self._returned_bytes = 0
         self._wake = asyncio.Event()
-        self._call: Call | None = None
+        self.heard_s = asyncio.get_running_loop().time()
+        """When the stream was opened or got its last response, apart from keepalives."""
 
     def subscribe(self, topic: str, partition: int, offset: int, leader_epoch: int, subscription_id: int) -> None:
         """Subscribe to a partition, or restart its subscription at another offset.
@@ -71,24 +72,20 @@ class FetchLink:
         if self._returned_bytes * 2 >= self._credit_bytes:
             self._wake.set()
 
-    def break_off(self) -> None:
-        """Cancel the stream."""
-        if self._call is not None:
-            self._call.cancel()
-
     async def run_fetch_stream(self) -> None:
         """Run the stream until it breaks, and report that."""
         error: Exception = NoBrokerError(f"{self._node} ended the stream")
+        call: Call | None = None
         try:
-            self._call = self._stub.StreamFetch()
-            await run_until_first_ends(self._write(self._call), self._read(self._call))
+            call = self._stub.StreamFetch()
+            await run_until_first_ends(self._write(call), self._read(call))
         except grpc.aio.AioRpcError as cause:
             error = NoBrokerError(f"the connection to {self._node} broke: {plain_reason(cause)}")
         except (NoBrokerError, asyncio.InvalidStateError) as cause:
             error = NoBrokerError(f"the connection to {self._node} broke: {cause}")
         finally:
-            if self._call is not None:
-                self._call.cancel()
+            if call is not None:
+                call.cancel()
         self._broken(self, error)
 
     async def _write(self, call: Call) -> None:
@@ -128,5 +125,7 @@ class FetchLink:
                 raise NoBrokerError("the call was cancelled") from None
             if not isinstance(message, pb.StreamFetchResponse):
                 raise NoBrokerError(f"{self._node} ended the stream")
+            if message.partitions:
+                self.heard_s = asyncio.get_running_loop().time()
             for partition in message.partitions:
                 self._fetched(self, partition, len(partition.batches))

@@ -1,6 +1,7 @@
 """Fetches partitions from their current leaders, and buffers the records."""
 
 import asyncio
+import logging
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -36,8 +37,14 @@ from ottla.records.stream import UnreadableBatchError, decode_batches
 from ottla.retries.outage import Outage
 from ottla.v1 import log_pb2 as pb
 
+log = logging.getLogger("ottla")
+
 REFRESH_PAUSE_S = 0.03
 REFRESH_PAUSE_MAX_S = 0.3
+SILENCE_S = 0.5
+"""After this time without records from a leader, check whether it still leads, and repeat that as often."""
+IDLE_S, IDLE_CHECK_S = 5.0, 1.0
+"""After the first time without records, check only at the second interval: a cluster may have many idle consumers."""
 
 Reset = Literal["earliest", "latest", "error"]
 Start = Literal["earliest", "latest", "committed"] | int
@@ -306,6 +313,33 @@ class PartitionReader:
                 self._subscribe(where)
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
             pause_s = min(pause_s * 1.5, REFRESH_PAUSE_MAX_S)
+
+    async def watch_leaders(self) -> None:
+        """Move the subscriptions of a hanging leader to its successor.
+
+        Other leaders end a subscription when they are replaced. One that hangs is as silent as an idle one, and only
+        the metadata of other nodes shows the difference. gRPC's pings would need up to nine seconds.
+        """
+        now_s, pause_s = asyncio.get_running_loop().time, SILENCE_S
+        while True:
+            await asyncio.sleep(pause_s)
+            links = {position.link for position in self.positions.values() if position.link is not None}
+            silences_s = [now_s() - link.heard_s for link in links]
+            pause_s = IDLE_CHECK_S if min(silences_s, default=0) > IDLE_S else SILENCE_S
+            if max(silences_s, default=0) < SILENCE_S or len(self._view.addresses) == 1:
+                continue
+            try:
+                await self._view.refresh_if_changed()
+            except (ClientError, grpc.aio.AioRpcError) as error:
+                # The streams may still work. If they break, `run_subscriptions` reports the cause.
+                log.debug("cannot check the leaders: %s", error)
+            self._leave_former_leaders()
+
+    def _leave_former_leaders(self) -> None:
+        for where, position in self.positions.items():
+            if position.link is not None and self._view.leader(*where).node_id not in (-1, position.link.node_id):
+                self._unsubscribe(where, position)
+                self._needs_subscription.set()
 
     @staticmethod
     def _read_position(start: Start) -> ReadPosition:
