@@ -39,6 +39,8 @@ SERVER_SLACK = 256
 """The library's server accepts this many more connections than the relay, because it sees the relay's closes late."""
 READS_MAX = 4
 """Reads of one connection at a time. Together they take more than a Unix socket holds."""
+UNRESPONSIVE_CLIENT_MS = 35_000
+"""A connection is closed if its client does not answer a ping for this long, or does not read what waits for it."""
 HAS_ABSTRACT_SOCKETS = sys.platform == "linux"
 
 
@@ -188,7 +190,8 @@ class RelayedConnection(asyncio.BufferedProtocol):
         self._client: asyncio.Transport
         self._inner: socket.socket | None = None
         self._unsent = memoryview(b"")
-        self._is_paused = False
+        self._paused: asyncio.TimerHandle | None = None
+        """While the client reads too slowly: the timer that closes its connection."""
         self.name = self.host = self.address = ""
         self.certificate = b""
         """The client's verified certificate as DER, if it has presented one."""
@@ -241,7 +244,7 @@ class RelayedConnection(asyncio.BufferedProtocol):
     def _receive_from_server(self) -> None:
         """Pass the server's bytes on. After a reset, uvloop calls this only once, so it must read up to the end."""
         for _ in range(READS_MAX):
-            if self._is_paused or self._inner is None:
+            if self._paused is not None or self._inner is None:
                 return
             try:
                 count = self._inner.recv_into(self._relay.scratch)
@@ -256,20 +259,29 @@ class RelayedConnection(asyncio.BufferedProtocol):
                 self._client.close()
 
     def pause_writing(self) -> None:
-        """Leave the server's bytes in its socket: the client reads too slowly."""
-        self._is_paused = True
+        """Leave the server's bytes in its socket: the client reads too slowly.
+
+        The server's pings wait there, too, so the server cannot notice a client that never reads again.
+        """
+        self._paused = self._paused or self._loop.call_later(UNRESPONSIVE_CLIENT_MS / 1000, self.abort)
         if self._inner is not None:
             self._loop.remove_reader(self._inner.fileno())
 
     def resume_writing(self) -> None:
         """Read the server's bytes."""
-        self._is_paused = False
+        self._end_pause()
         if self._inner is not None:
             self._loop.add_reader(self._inner.fileno(), self._receive_from_server)
+
+    def _end_pause(self) -> None:
+        if self._paused is not None:
+            self._paused.cancel()
+            self._paused = None
 
     def connection_lost(self, _exc: Exception | None) -> None:
         """Close the socket to the library's server, which then cancels the client's calls."""
         self._relay.forget_connection(self)
+        self._end_pause()
         inner, self._inner = self._inner, None
         if inner is not None:
             self._loop.remove_reader(inner.fileno())

@@ -292,6 +292,7 @@ class Subscription(_message.Message):
     PRIORITIES_FIELD_NUMBER: _builtins.int
     DEAD_LETTER_EXPIRED_FIELD_NUMBER: _builtins.int
     KEEPALIVE_MS_FIELD_NUMBER: _builtins.int
+    MAX_PROCESSING_MS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic_pattern: _builtins.str
     """An RE2 pattern that matches whole topic names. Set either this or topics."""
@@ -322,6 +323,11 @@ class Subscription(_message.Message):
     """The node sends a response at least this often, if necessary an empty one. After three times as long without a
     response, open a new stream at another node. 0: 10,000; otherwise 1,000 to 10,000.
     """
+    max_processing_ms: _builtins.int
+    """Like Kafka's max.poll.interval.ms. If the stream has records in flight and sends no request for this long, it ends
+    with UNAVAILABLE, and other members get its partitions. Every request restarts the time, even an empty one.
+    0: no limit; otherwise 1,000 to 86,400,000 (a day).
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -348,10 +354,11 @@ class Subscription(_message.Message):
         priorities: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         dead_letter_expired: _builtins.bool = ...,
         keepalive_ms: _builtins.int = ...,
+        max_processing_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letter_expired", b"dead_letter_expired", "group", b"group", "instance_id", b"instance_id", "keepalive_ms", b"keepalive_ms", "max_deliveries", b"max_deliveries", "max_outstanding_bytes", b"max_outstanding_bytes", "max_outstanding_records", b"max_outstanding_records", "max_response_bytes", b"max_response_bytes", "order", b"order", "priorities", b"priorities", "show_assignments", b"show_assignments", "start", b"start", "text", b"text", "topic_pattern", b"topic_pattern", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letter_expired", b"dead_letter_expired", "group", b"group", "instance_id", b"instance_id", "keepalive_ms", b"keepalive_ms", "max_deliveries", b"max_deliveries", "max_outstanding_bytes", b"max_outstanding_bytes", "max_outstanding_records", b"max_outstanding_records", "max_processing_ms", b"max_processing_ms", "max_response_bytes", b"max_response_bytes", "order", b"order", "priorities", b"priorities", "show_assignments", b"show_assignments", "start", b"start", "text", b"text", "topic_pattern", b"topic_pattern", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,6 +1,7 @@
 """Consume: each stream is a member of a consumer group. When it ends, other members get its unacknowledged records."""
 
 import asyncio
+from functools import partial
 from typing import cast
 
 import grpc.aio
@@ -10,6 +11,13 @@ from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc.guards.throttling import is_throttled
+from ottla.cluster.listeners.grpc.processing_limit import (
+    MAX_PROCESSING_MS_MAX,
+    MAX_PROCESSING_MS_MIN,
+    ProcessingLimit,
+    ProcessingTimeoutError,
+)
 from ottla.cluster.listeners.grpc.received import count_delivered, put
 from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
@@ -24,9 +32,12 @@ from ottla.cluster.security.authorization.authorizer import AuthorizationError, 
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.send_budget import Reservation, SendBudget
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
+
+log = get_logger("consumers")
 
 DEFAULT_RECORDS = 1000
 DEFAULT_BYTES = 4 << 20
@@ -83,6 +94,7 @@ class GrpcConsume:
         self._unsent = unsent or SendBudget()
         self._streams = StreamLimiter(memory)
         self._keepalive_timers = CoarseTimers(MAX_KEEPALIVES_PER_STEP)
+        self._processing_timers = CoarseTimers()
         self._leave_limiter = RoundLimiter()
 
     async def serve(self, caller: Caller, context: Context) -> None:
@@ -95,7 +107,13 @@ class GrpcConsume:
             except OttlaError as error:
                 await abort(context, error)
             session = _ConsumeSession(
-                consumer, subscription, context, self._keepalive_timers, self._leave_limiter, self._traffic
+                consumer,
+                subscription,
+                context,
+                self._keepalive_timers,
+                self._processing_timers,
+                self._leave_limiter,
+                self._traffic,
             )
             try:
                 async with asyncio.TaskGroup() as tasks:
@@ -105,6 +123,7 @@ class GrpcConsume:
             finally:
                 # Records in flight become available to other consumers at once.
                 session.stop_keepalives()
+                session.processing.stop()
                 consumer.abandon()
             if failure is not None:
                 await abort(context, failure)
@@ -117,10 +136,12 @@ class GrpcConsume:
                 raise InvalidRequestError(f"{name} is negative: omit it for the default")
         if subscription.max_deliveries < 0:
             raise InvalidRequestError("max_deliveries is negative: omit it for no limit")
-        if subscription.keepalive_ms and not KEEPALIVE_MS_MIN <= subscription.keepalive_ms <= KEEPALIVE_MS_MAX:
-            raise InvalidRequestError(
-                f"keepalive_ms is {subscription.keepalive_ms}: use {KEEPALIVE_MS_MIN} to {KEEPALIVE_MS_MAX}, or omit it"
-            )
+        for name, low, high in (
+            ("keepalive_ms", KEEPALIVE_MS_MIN, KEEPALIVE_MS_MAX),
+            ("max_processing_ms", MAX_PROCESSING_MS_MIN, MAX_PROCESSING_MS_MAX),
+        ):
+            if (value := getattr(subscription, name)) and not low <= value <= high:
+                raise InvalidRequestError(f"{name} is {value}: use {low} to {high}, or omit it")
         if subscription.start not in pb.StartPosition.values() or subscription.order not in pb.DeliveryOrder.values():
             raise InvalidRequestError("unknown start or order: this release does not support it")
         topics = tuple(dict.fromkeys(subscription.topics))
@@ -152,6 +173,7 @@ class _ConsumeSession:
         subscription: pb.Subscription,
         context: Context,
         keepalive_timers: CoarseTimers,
+        processing_timers: CoarseTimers,
         leave_limiter: RoundLimiter,
         traffic: TrafficCounters,
     ) -> None:
@@ -171,6 +193,10 @@ class _ConsumeSession:
         self._sent_assignments = 0
         self._sent_leaving = False
         self._max_deliveries = subscription.max_deliveries
+        self._group = subscription.group
+        self.processing = ProcessingLimit(
+            subscription.max_processing_ms, processing_timers, partial(is_throttled, context), self._remove_member
+        )
 
     async def read(self) -> None:
         """Process requests until the client half-closes the stream or sends an invalid one."""
@@ -183,6 +209,7 @@ class _ConsumeSession:
                 consumer.state.fail(error)
                 consumer.changed.set()
                 return
+            self.processing.note_request(has_records=consumer.records.has_sent_records)
         # The client can no longer acknowledge anything.
         await self._wait_to_leave()
         if has_requests:
@@ -228,7 +255,9 @@ class _ConsumeSession:
             if response is not None or self._keepalive_due:
                 with reservation:
                     reservation.resize(0 if response is None else response.ByteSize())
+                    self.processing.note_write(has_records=bool(response and response.records))
                     await self._context.write(response or pb.ConsumeResponse())
+                    self.processing.note_written()
                 self._sent_s, self._keepalive_due = self._now_s(), False
             elif state.ends_when_settled and consumer.is_settled:
                 return None if state.phase == "draining" else state.deferred_error
@@ -244,6 +273,17 @@ class _ConsumeSession:
             # Send the outcomes of the last acknowledgements.
             await self._context.write(self._response() or pb.ConsumeResponse())
         return state.error
+
+    def _remove_member(self, error: ProcessingTimeoutError) -> None:
+        """Leave the group now, because `send` may be blocked in a write.
+
+        gRPC sends a status only after earlier responses, so the client gets the error when it reads again.
+        """
+        consumer = self._consumer
+        log.warning("a client exceeded max_processing_ms", group=self._group, member=consumer.member_id)
+        self._sent_leaving = True
+        consumer.state.fail(error)
+        consumer.abandon()
 
     async def _wait_for_changes(self) -> None:
         try:

@@ -15,7 +15,7 @@ from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.request_reader import ValidatingServer
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers.grpc_relay import GrpcRelay
+from ottla.cluster.peers.grpc_relay import UNRESPONSIVE_CLIENT_MS, GrpcRelay
 from ottla.cluster.peers.ports import bind_grpc
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import (
@@ -46,6 +46,12 @@ OPTIONS = [
     # monitor a node.
     ("grpc.http2.min_ping_interval_without_data_ms", 5000),
     ("grpc.keepalive_permit_without_calls", 1),
+    # A frozen consumer must not keep its partitions. The interval and the timeout add up to 45 s, the default session
+    # timeout of groups. gRPC enforces the ping timeout once a ping is written. The keepalive timeout becomes
+    # TCP_USER_TIMEOUT, which ends a connection that is too full for the ping.
+    ("grpc.keepalive_time_ms", 10_000),
+    ("grpc.http2.ping_timeout_ms", UNRESPONSIVE_CLIENT_MS),
+    ("grpc.keepalive_timeout_ms", UNRESPONSIVE_CLIENT_MS),
     ("grpc.max_connection_age_grace_ms", 1000),
     # The default is two minutes.
     ("grpc.server_handshake_timeout_ms", 10_000),

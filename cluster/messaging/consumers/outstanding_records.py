@@ -135,6 +135,11 @@ class OutstandingRecords:
         """Return the number of unsettled records, including the one that waits for the next response."""
         return sum(partition.busy for partition in self._partitions.values())
 
+    @property
+    def has_sent_records(self) -> bool:
+        """Return whether a record is unsettled, apart from the one that waits for the next response."""
+        return self.count > (self._held_record() is not None)
+
     def is_in_flight(self, record: DeliveredRecord) -> bool:
         """Return whether a record is unsettled and still belongs to this consumer."""
         partition = self._partitions.get(reading_of(record.ack_id))

@@ -262,6 +262,8 @@ def test_the_error_for_bad_input_names_the_cause(ottla_cluster: Cluster, listene
     assert refused(Stream(listener, "", [topic]))[0] is invalid
     assert refused(Stream(listener, group))[0] is invalid
     assert refused(Stream(listener, group, [topic], max_outstanding_records=-1))[0] is invalid
+    for max_processing_ms in (-1, 999, 86_400_001):
+        assert refused(Stream(listener, group, [topic], max_processing_ms=max_processing_ms))[0] is invalid
     for keepalive_ms in (-1, 999, 10_001):
         assert refused(Stream(listener, group, [topic], keepalive_ms=keepalive_ms))[0] is invalid
     with pytest.raises(grpc.RpcError) as error:

@@ -71,6 +71,7 @@ class ThrottledContext:
         self._throttle = CallThrottle(quotas, caller, call)
         self._produces = BYTE_QUOTAS[call] == PRODUCER_BYTE_RATE
         self._has_read = False
+        self.pauses_after_write = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._context, name)
@@ -99,4 +100,11 @@ class ThrottledContext:
     async def _write_within_quota(self, message: object) -> None:
         self._throttle.charge_message(CONSUMER_BYTE_RATE, message)
         await self._context.write(message)
+        self.pauses_after_write = True
         await self._throttle.wait_for_quota()
+        self.pauses_after_write = False
+
+
+def is_throttled(context: object) -> bool:
+    """Return whether a stream's write has sent its response, and now waits for the client's quota."""
+    return isinstance(context, ThrottledContext) and context.pauses_after_write

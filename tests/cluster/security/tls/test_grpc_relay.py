@@ -262,6 +262,30 @@ def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
 
 
 @LOOPS
+def test_a_client_that_never_reads_is_disconnected_and_a_slow_one_is_not(certs: CertificateFolder, loop: Any) -> None:
+    """The server's pings cannot reach a client whose socket is full."""
+    size = 32 << 20
+
+    async def run() -> None:
+        ends = secured(certs, "GRPC"), client_context(certs.ca)
+        async with relaying(*ends) as (relay, (reader, _), accepted), AsyncExitStack() as stack:
+            _, server = await asyncio.open_connection(sock=accepted.dup())
+            stack.callback(server.transport.abort)
+            (relayed,) = relay._connections.values()
+            server.write(bytes(size))
+            await until(lambda: relayed._paused)
+            first: Any = relayed._paused
+            await reader.readexactly(size)
+            assert first.cancelled()
+            assert relayed._paused is None
+            with patch.object(grpc_relay, "UNRESPONSIVE_CLIENT_MS", 10):
+                server.write(bytes(size))
+                await until(lambda: not relay._connections)
+
+    loop.run(run())
+
+
+@LOOPS
 @pytest.mark.parametrize("unread_bytes", [10, 8 << 20])
 def test_the_client_is_disconnected_when_the_server_resets(loop: Any, unread_bytes: int) -> None:
     failures: list[object] = []

@@ -1,0 +1,172 @@
+"""`max_processing_ms` moves the partitions of a Consume client that hangs, and only of such a client."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from types import SimpleNamespace
+from typing import Any
+
+import grpc
+import grpc.aio
+import pytest
+
+from ottla.cluster.counters import TrafficCounters
+from ottla.cluster.listeners.grpc.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.guards.throttling import ThrottledContext
+from ottla.lab.sim_cluster import SimCluster
+from ottla.v1 import messaging_pb2 as pb
+from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
+from tests.support.callers import ANYBODY
+from tests.support.small_cluster import small_cluster
+
+pytestmark = pytest.mark.virtual_time
+
+LIMIT_S = 5.0
+LATE_S = 2.0
+"""The timer's extra steps, and a rebalance."""
+
+
+class Client(Line):
+    """A client that can stop reading. `status` has the details of the error that has ended its stream."""
+
+    def __init__(self, cluster: SimCluster) -> None:
+        super().__init__(cluster.stream("client"), Journal())
+        self.status = ""
+        self.reads = asyncio.Event()
+        self.reads.set()
+        self.responses = asyncio.Queue[pb.ConsumeResponse]()
+
+    async def write(self, message: pb.ConsumeResponse) -> None:
+        await self.reads.wait()
+        assert not message.leaving
+        self.responses.put_nowait(message)
+
+    async def abort(self, code: grpc.StatusCode, details: str, _metadata: Any) -> None:
+        self.status = details
+        await super().abort(code, details, _metadata)
+
+    async def next_record(self) -> pb.ReceivedRecord:
+        while not (records := (await self.responses.get()).records):
+            pass
+        (record,) = records
+        return record
+
+
+class Group:
+    """The streams of one group at the first node of a cluster."""
+
+    def __init__(self, cluster: SimCluster, tasks: asyncio.TaskGroup) -> None:
+        self.cluster = cluster
+        self.streams: list[asyncio.Task[None]] = []
+        self.quota_wait_s = 0.0
+        self._tasks = tasks
+
+    async def publish(self, key: str) -> None:
+        await Publisher(self.cluster, Journal(), key).publish(key, 1)
+
+    def join(self, limit_s: float = LIMIT_S, **options: int) -> Client:
+        client, request = Client(self.cluster), subscribe(10)
+        request.subscribe.MergeFrom(pb.Subscription(max_processing_ms=int(limit_s * 1000), **options))  # type: ignore[arg-type]
+        client.say(request)
+        self.streams.append(self._tasks.create_task(self._serve(client)))
+        return client
+
+    async def _serve(self, client: Client) -> None:
+        broker = self.cluster.brokers()[0]
+        quotas: Any = SimpleNamespace(
+            is_empty=False,
+            consumer_wait_s=lambda _: self.quota_wait_s,
+            throttle_s=lambda *_: 0,
+            charge_quota=lambda *_: None,
+        )
+        context: Any = ThrottledContext(client, quotas, ANYBODY, "Consume")
+        with suppress(grpc.aio.AbortError):
+            await GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, TrafficCounters()).serve(
+                ANYBODY, context
+            )
+
+
+@asynccontextmanager
+async def group_with_record() -> AsyncIterator[Group]:
+    cluster = await small_cluster(1)
+    async with asyncio.timeout(20 * LIMIT_S), asyncio.TaskGroup() as tasks:
+        group = Group(cluster, tasks)
+        await group.publish("a")
+        yield group
+        for stream in group.streams:
+            stream.cancel()
+    await cluster.stop()
+
+
+def now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+async def test_a_silent_client_loses_its_partition_and_learns_why() -> None:
+    async with group_with_record() as group:
+        silent = group.join(max_deliveries=5)
+        await silent.next_record()
+        received_s = now_s()
+        record = await group.join(max_deliveries=5).next_record()
+        assert LIMIT_S <= now_s() - received_s < LIMIT_S + LATE_S
+        assert (record.record.key_text, record.delivery) == ("a", 2)
+        assert "5000 ms (max_processing_ms)" in silent.status
+
+
+@pytest.mark.parametrize("blocked", ["records", "acked"])
+async def test_a_client_that_does_not_read_loses_its_partition(blocked: str) -> None:
+    async with group_with_record() as group:
+        stuck = group.join()
+        first = await stuck.next_record()
+        stuck.say(pb.ConsumeRequest(ack=[first.ack_id]))
+        while blocked == "records" and not (await stuck.responses.get()).acked:
+            pass
+        stuck.reads.clear()
+        stuck_s = now_s()
+        await asyncio.sleep(0.5)
+        await group.publish("b")
+        assert (await group.join().next_record()).record.key_text == "b"
+        assert LIMIT_S <= now_s() - stuck_s < LIMIT_S + LATE_S + 0.5
+        stuck.reads.set()
+        await group.streams[0]
+        assert "max_processing_ms" in stuck.status
+
+
+async def test_empty_requests_extend_the_time_and_an_idle_stream_has_no_limit() -> None:
+    async with group_with_record() as group:
+        client = group.join()
+        record = await client.next_record()
+        for _ in range(4):
+            await asyncio.sleep(LIMIT_S - 0.01)
+            client.say(pb.ConsumeRequest())
+        client.say(pb.ConsumeRequest(ack=[record.ack_id]))
+        await asyncio.sleep(5 * LIMIT_S)
+        await group.publish("b")
+        await client.next_record()
+        await asyncio.sleep(LIMIT_S)
+        assert not client.status
+        await group.streams[0]
+
+
+async def test_a_stream_without_the_option_has_no_limit() -> None:
+    async with group_with_record() as group:
+        await group.join(0).next_record()
+        await asyncio.sleep(15 * LIMIT_S)
+        assert not group.streams[0].done()
+
+
+async def test_the_time_in_which_a_quota_withholds_records_does_not_count() -> None:
+    """The second record does not fit into the first response, so it is in flight but not sent."""
+    async with group_with_record() as group:
+        await group.publish("b")
+        client = group.join(max_response_bytes=80)
+        client.reads.clear()
+        await asyncio.sleep(1)
+        group.quota_wait_s = 1.0
+        client.reads.set()
+        client.say(pb.ConsumeRequest(ack=[(await client.next_record()).ack_id]))
+        await asyncio.sleep(3 * LIMIT_S)
+        assert client.responses.empty()
+        group.quota_wait_s = 0.0
+        assert (await client.next_record()).record.key_text == "b"
+        assert not client.status
