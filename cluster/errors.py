@@ -25,6 +25,12 @@ class UnknownTopicOrPartitionError(OttlaError):
     retriable = True
 
 
+class TopicRecreatedError(OttlaError):
+    """A writer has named a topic's id, and the topic with that name has another one."""
+
+    code = ErrorCode.UNKNOWN_TOPIC_ID
+
+
 class InternalTopicError(OttlaError):
     """The request writes to an internal topic or deletes from it."""
 

@@ -35,6 +35,7 @@ class Coordinator:
         self.offsets = CommittedOffsets()
         self._loader = OffsetLoader()
         self._deleted_topics: list[str] = []
+        self._deleted_groups: list[str] = []
         self._corrected = 0
         self._hosts: Mapping[int, int] = {}
 
@@ -182,7 +183,19 @@ class Coordinator:
         offsets = self.offsets.partitions(group_id)
         step = self.groups.kind_of(group_id).delete(group_id)
         step.records[:0] = [tombstone(group_id, where) for where in offsets]
+        remove_group = step.on_commit or GroupStep
+
+        def deleted() -> GroupStep:
+            self._deleted_groups.append(group_id)
+            return remove_group()
+
+        step.on_commit = deleted
         return step
+
+    def take_deleted_groups(self) -> list[str]:
+        """Return the groups that were deleted or have expired since the last call."""
+        deleted, self._deleted_groups = self._deleted_groups, []
+        return deleted
 
     def check_delete_offsets(self, group_id: str) -> None:
         """Check that offsets of a group may be deleted. Raises GroupIdNotFoundError, NonEmptyGroupError."""

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
-from ottla.cluster.coordination.errors import NotCoordinatorError
+from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError, NotCoordinatorError
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
@@ -27,6 +27,8 @@ from ottla.kraft.metadata_cache import Metadata
 
 EXPIRY_CHECK_S = 600.0
 """Kafka's offsets.retention.check.interval.ms."""
+SHORT_EXPIRY_CHECK_S = 15.0
+"""The interval while the retention is shorter than the usual interval."""
 NOTIFY_DELAY_S = 0.002
 """How long group changes are collected before members are notified."""
 
@@ -67,6 +69,7 @@ class Coordinators:
         self._changed_groups: dict[str, Coordinator] = {}
         self._notify_duration_s = 0.0
         self._watches = MemberWatches()
+        self._refusing_members: set[str] = set()
         self._runtime.on_committed.add(self._on_records_committed)
         self.on_heartbeats_needed: Callbacks[Mapping[int, Sequence[str]]] = Callbacks()
         """Runs with the hosted members that should send a heartbeat, by node."""
@@ -79,7 +82,7 @@ class Coordinators:
 
     async def _expire_offsets(self) -> None:
         while True:
-            await asyncio.sleep(EXPIRY_CHECK_S)
+            await self._wait_for_expiry_check()
             # The retention of restored offsets counts from the restore, as that of the records does.
             restored_for_ms = self._clock.wall_ms() - self._metadata.image.restore.completed_ms
             if self._clock.may_delete and restored_for_ms >= self._settings.current().offsets_retention_ms:
@@ -88,6 +91,15 @@ class Coordinators:
                     self._clock_lags.append(behind)
                 for shard in self._runtime.shards():
                     shard.submit_event(ExpireOffsets(self._clock_lags))
+
+    async def _wait_for_expiry_check(self) -> None:
+        left_s = EXPIRY_CHECK_S
+        while left_s > 0:
+            # The retention may change in the meantime, and a node that starts does not know it yet.
+            await asyncio.sleep(min(left_s, SHORT_EXPIRY_CHECK_S))
+            left_s -= SHORT_EXPIRY_CHECK_S
+            if self._settings.current().offsets_retention_ms < EXPIRY_CHECK_S * 1000:
+                return
 
     def new_machine(self) -> Coordinator:
         """Return a coordinator with the current settings, topics and nodes."""
@@ -184,6 +196,26 @@ class Coordinators:
         # A member may have learned of a topic from this node before all of its replicas exist.
         self._update_topics()
         return self._runtime.shard(group_id)
+
+    def shard_for_member(self, group_id: str) -> CoordinatorShard[Coordinator]:
+        """Return the shard for a request that may add a member. Raises NotCoordinatorError, and
+        CoordinatorLoadInProgressError, after which all clients try again.
+        """
+        if group_id in self._refusing_members:
+            raise CoordinatorLoadInProgressError(
+                f"a retry log of the former group {group_id} is being deleted: try again"
+            )
+        return self.shard(group_id)
+
+    @contextmanager
+    def refusing_members(self, group_id: str) -> Iterator[None]:
+        """Let no member join a group on this node, also if its shard is loaded again in the meantime."""
+        assert group_id not in self._refusing_members, group_id
+        self._refusing_members.add(group_id)
+        try:
+            yield
+        finally:
+            self._refusing_members.remove(group_id)
 
     def shard_at(self, partition: int) -> CoordinatorShard[Coordinator]:
         """Return the shard of a partition of `__consumer_offsets`. Raises NotCoordinatorError."""

@@ -41,6 +41,7 @@ from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.member_notifier import MemberNotifier
 from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.consumers.pull_service import PullService
+from ottla.cluster.messaging.consumers.retry_log_deleter import RetryLogDeleter
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.delay_service import DelayService
@@ -440,6 +441,8 @@ class Broker:
         self.pulls = PullService(
             self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc, self.authorizer
         )
+        self.retry_log_deleter = RetryLogDeleter(dependencies, self.coordinators, self.admin)
+        self.groups.retry_logs = self.retry_log_deleter
         self.member_notifier = MemberNotifier(self.coordinators, self.deliveries, self.rpc)
 
     def _make_reporting(self) -> None:

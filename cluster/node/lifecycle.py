@@ -51,6 +51,7 @@ class Lifecycle:
                         broker.scrub.run_scrubs(),
                         broker.object_storage.run_when_needed(),
                         broker.deliveries.run_consumers(),
+                        broker.retry_log_deleter.run_deletions(),
                         broker.member_notifier.run_member_sweeps(),
                         self._join_cluster(),
                     )

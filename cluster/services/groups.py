@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn, Protocol
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
 from ottla.cluster.coordination.shard import CoordinatorShard
@@ -90,6 +90,18 @@ class TransactionalCommit(NamedTuple):
     producer: ProducerIdAndEpoch
 
 
+class RetryLogDeletion(Protocol):
+    """Deletes the retry logs of groups that no longer exist."""
+
+    def group_deleted(self, group_id: str) -> None:
+        """Begin to delete the retry logs of a group."""
+        ...
+
+    async def kept_topics(self, group_id: str, max_wait_s: float) -> dict[str, str]:
+        """Wait for the end of that, and return why each of the group's remaining topics stays."""
+        ...
+
+
 class _MemberRights(NamedTuple):
     """Tells a group which topics a member may see, as a `TopicViewer`."""
 
@@ -128,10 +140,13 @@ class GroupService:
         self.audit = GroupAudit(clock)
         self.delete_share_states: Callable[[str], Awaitable[None]]
         """Deletes the states of a share group. The services of share groups set it."""
+        self.retry_logs: RetryLogDeletion
+        """The node sets it."""
 
     async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
         """Add a member. This waits until the group has its next generation."""
-        return await self._shard(caller, "JoinGroup", request.group_id).call(Join(request, client))
+        self._check_group(caller, "JoinGroup", request.group_id)
+        return await self._coordinators.shard_for_member(request.group_id).call(Join(request, client))
 
     async def sync(self, caller: Caller, request: SyncGroupRequest) -> SyncGroupResponse:
         """Return the member's assignment. This waits until the group leader has assigned partitions."""
@@ -163,7 +178,9 @@ class GroupService:
         """Process a KIP-848 heartbeat. This returns when the changes that it caused are committed."""
         self._authorize(caller, "ConsumerGroupHeartbeat", request.group_id)
         viewer = _MemberRights(self._authorizer, caller, self._authorizer.revision)
-        response = await self._coordinators.shard(request.group_id).call(ConsumerHeartbeat(request, client, viewer))
+        response = await self._coordinators.shard_for_member(request.group_id).call(
+            ConsumerHeartbeat(request, client, viewer)
+        )
         self._coordinators.heartbeat_answered(request.group_id, request.member_id)
         return response
 
@@ -199,10 +216,13 @@ class GroupService:
 
     def _shard(self, caller: Caller, request: str, group_id: str) -> CoordinatorShard[Coordinator]:
         """Return the group's coordinator shard. Raises AuthorizationError, InvalidGroupIdError, NotCoordinatorError."""
+        self._check_group(caller, request, group_id)
+        return self._coordinators.shard(group_id)
+
+    def _check_group(self, caller: Caller, request: str, group_id: str) -> None:
         self._authorize(caller, request, group_id)
         if not group_id:
             raise InvalidGroupIdError("a group needs a name")
-        return self._coordinators.shard(group_id)
 
     async def commit(
         self, caller: Caller, request: OffsetCommitRequest, transactional: TransactionalCommit | None = None
@@ -369,6 +389,12 @@ class GroupService:
             if group_id in shard.require_loaded().groups.share.groups:
                 await self.delete_share_states(group_id)
             await shard.call(Delete(group_id))
+        self.retry_logs.group_deleted(group_id)
+
+    async def kept_topics(self, caller: Caller, group_id: str, max_wait_s: float) -> dict[str, str]:
+        """After `delete`, return why each of the group's remaining topics stays, if the caller may describe it."""
+        kept = await self.retry_logs.kept_topics(group_id, max_wait_s)
+        return {name: kept[name] for name in kept if self._authorizer.allows(caller, "GetMetadata", TOPIC, name)}
 
     async def delete_offsets(
         self, caller: Caller, group_id: str, partitions: Sequence[OffsetPartition]

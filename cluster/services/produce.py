@@ -15,7 +15,12 @@ from typing import NamedTuple
 import msgspec
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.errors import EarlierBatchFailedError, InvalidRequiredAcksError, ReplicasTimedOutError
+from ottla.cluster.errors import (
+    EarlierBatchFailedError,
+    InvalidRequiredAcksError,
+    ReplicasTimedOutError,
+    TopicRecreatedError,
+)
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
@@ -52,6 +57,8 @@ class PartitionBatches(NamedTuple):
     topic: str
     partition: int
     batches: Buffer
+    topic_id: str = ""
+    """The id that the topic must have, or "" for any."""
 
 
 class PublishedBatches(PartitionBatches):
@@ -160,7 +167,7 @@ class ProduceService:
                 validated = None if validate is None else await run_in_cpu_thread(validate)
             except OttlaError as error:
                 produced = Produced(request.topic, request.partition)
-                if sequences := sequence_range(connection_id, *request):
+                if sequences := sequence_range(connection_id, request.topic, request.partition, request.batches):
                     produced.on_failure = partial(self._failed_batches.note_failure, sequences)
                 results.append(self._refused(produced, error))
             else:
@@ -232,7 +239,7 @@ class ProduceService:
             return produced
         produced.began_ns = perf_counter_ns()
         follows_failure = False
-        if sequences := sequence_range(connection_id, *request):
+        if sequences := sequence_range(connection_id, request.topic, request.partition, request.batches):
             follows_failure = self._failed_batches.follows_failure(sequences)
             produced.on_failure = partial(self._failed_batches.note_failure, sequences)
         try:
@@ -290,7 +297,13 @@ class ProduceService:
     def partition(self, caller: Caller, request: PartitionBatches) -> Partition:
         """Return the partition to append to. Raises the error for the client."""
         check_not_internal(request.topic, caller)
-        return self._find(caller, "Produce", request.topic, request.partition)
+        partition = self._find(caller, "Produce", request.topic, request.partition)
+        if request.topic_id and request.topic_id != str(partition.identity.topic_id):
+            raise TopicRecreatedError(
+                f"{request.topic} has the id {partition.identity.topic_id}, not {request.topic_id[:40]!r}: it was "
+                "deleted and recreated, so read its metadata again"
+            )
+        return partition
 
     def _refused(self, produced: Produced, error: OttlaError) -> Produced:
         produced.set_error(error)

@@ -33,6 +33,8 @@ RELAY_LEVEL = 3
 """All brokers can relay requests past a broken link."""
 SHARE_GROUPS_LEVEL = 4
 """The first level with share groups."""
+RETRY_LOG_DELETION_LEVEL = 4
+"""All leaders check the topic id that a writer names, so retry logs can be deleted with their groups."""
 LATEST_METADATA_LEVEL = 4
 
 NO_LEADER = -1

@@ -129,6 +129,19 @@ class DeleteTopics(_Request, frozen=True, tag="delete_topics"):
     names: tuple[str, ...]
 
 
+class DeleteRetryLog(_Request, frozen=True, tag="delete_retry_log"):
+    """Deletes a retry log, if the sender is still the coordinator of its group. Reply: Done."""
+
+    name: str
+    topic_id: UUID
+    node_id: int
+    broker_epoch: int
+    offsets_partition: int
+    """The group's partition of `__consumer_offsets`."""
+    leader_epoch: int
+    """The sender's epoch as the leader of that partition."""
+
+
 class CreatePartitions(_Request, frozen=True, tag="create_partitions"):
     """Adds partitions to a topic. Reply: Done."""
 
@@ -432,6 +445,7 @@ ControllerRequest = (
     | UnregisterBrokerRequest
     | CreateTopics
     | DeleteTopics
+    | DeleteRetryLog
     | CreatePartitions
     | AlterConfigs
     | AlterClientQuotas

@@ -12,6 +12,7 @@ from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import broker_value, check_together, topic_resource
 from ottla.kraft.metadata.errors import (
+    FencedLeaderEpochError,
     InvalidPartitionsError,
     InvalidReplicaAssignmentError,
     InvalidReplicationFactorError,
@@ -19,11 +20,12 @@ from ottla.kraft.metadata.errors import (
     MetadataError,
     Refusal,
     TopicExistsError,
+    UnknownTopicError,
 )
 from ottla.kraft.metadata.records import Config, RemoveTopic, Topic
 from ottla.kraft.metadata.replies import CreatedTopic, DeletedTopic, Done, TopicsCreated, TopicsDeleted
-from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
-from ottla.kraft.metadata.topic_names import check_collision, check_new_name, collision_keys
+from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteRetryLog, DeleteTopics, NewTopic
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, check_collision, check_new_name, collision_keys
 from ottla.kraft.metadata.topic_roles import check_deletable, check_extendable
 
 
@@ -114,6 +116,24 @@ def delete_topics(draft: Draft, request: DeleteTopics) -> ControllerResult:
         except MetadataError as error:
             deleted.append(DeletedTopic(name=name, refusal=Refusal.of(error)))
     return draft.result(TopicsDeleted(topics=tuple(deleted)))
+
+
+def delete_retry_log(draft: Draft, request: DeleteRetryLog) -> ControllerResult:
+    """Delete a retry log by its id. A later coordinator may have admitted members, so a former one is refused.
+
+    Raises UnknownTopicError, FencedLeaderEpochError, and the errors of `Draft.caller`.
+    """
+    draft.caller(request.node_id, request.broker_epoch)
+    _, partition = draft.known_partition(OFFSETS_TOPIC, request.offsets_partition)
+    if (partition.leader, partition.leader_epoch) != (request.node_id, request.leader_epoch):
+        raise FencedLeaderEpochError(
+            f"{OFFSETS_TOPIC}-{request.offsets_partition} has the leader epoch {partition.leader_epoch}, not "
+            f"{request.leader_epoch}: its present leader decides about {request.name}"
+        )
+    if draft.delta.topic_id(request.name) != request.topic_id:
+        raise UnknownTopicError(f"topic {request.name!r} with the id {request.topic_id} was already deleted")
+    draft.emit(RemoveTopic(topic_id=request.topic_id))
+    return draft.result(Done())
 
 
 def create_partitions(draft: Draft, request: CreatePartitions) -> ControllerResult:

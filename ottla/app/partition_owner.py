@@ -9,6 +9,7 @@ from ottla.app.record_executor import RecordExecutor
 from ottla.app.route import Route
 from ottla.app.schedule_executor import ScheduleExecutor
 from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.retries import topic_names
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import Executor
 
@@ -18,7 +19,10 @@ class SdkPartitionOwner:
     handlers.
     """
 
-    def __init__(self, where: TopicPartition, route: Route, member: ConsumerPort, cluster: ClusterPort) -> None:
+    def __init__(
+        self, group: str, where: TopicPartition, route: Route, member: ConsumerPort, cluster: ClusterPort
+    ) -> None:
+        self._group = group
         self._where = where
         self._route = route
         self._member = member
@@ -44,6 +48,10 @@ class SdkPartitionOwner:
     async def topic_id(self) -> str:
         """Return the topic's current id."""
         return await self._cluster.topic_id(self._where.topic)
+
+    async def create_retry_log(self) -> None:
+        """Create the topic's retry log unless it exists."""
+        await self._cluster.make_topic(topic_names.retry_log(self._group, self._where.topic), self._where.topic)
 
     async def commit(self, position: tuple[int, str]) -> None:
         """Commit an offset with its metadata."""

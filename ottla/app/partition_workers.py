@@ -194,7 +194,7 @@ class PartitionWorkers:
         return PartitionWorker(
             SourcePartition(self._group, *where),
             route.settings.dispatch_settings._replace(health=state.health, process=self._process),
-            SdkPartitionOwner(where, route, self._member, self._cluster),
+            SdkPartitionOwner(self._group, where, route, self._member, self._cluster),
             self._cluster.logs,
             dead_letters,
             self._cluster.clock,

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Generator, Mapping, Sequence
 from typing import Any
 
 from ottla.client.admin import Admin
+from ottla.client.admin_base import raise_error
 from ottla.client.batches import Delivery
 from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
@@ -20,6 +21,7 @@ from ottla.errors import ErrorCode
 from ottla.records.record import Record
 from ottla.retries.outage import Outage, is_outage
 from ottla.retries.ports import NewRecord, RecordGoneError
+from ottla.v1 import admin_pb2
 
 FOLLOW_POLL_S = 1.0
 FOLLOW_BUFFER_BYTES = 1 << 20
@@ -149,6 +151,13 @@ class SdkLogs:
                 raise RecordGoneError(str(error)) from error
             raise
 
+    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
+        """Return a topic's id. Raises BrokerError if there is no such topic."""
+        request = admin_pb2.GetMetadataRequest(topics=[topic], latest=latest)
+        reply = await self._view.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
+        raise_error(reply.topics[0])
+        return reply.topics[0].topic_id
+
     async def start(self, topic: str, partition: int) -> int:
         """Return the first offset."""
         return await self._offset(topic, partition, OffsetSpec.EARLIEST)
@@ -228,7 +237,10 @@ class SdkLogs:
 
 
 async def _send(producer: Producer, topic: str, partition: int, record: NewRecord) -> _SentOffset:
-    key, value, headers, timestamp_ms = record
-    return _SentOffset(
-        await producer.send(topic, value, key=key, partition=partition, headers=headers, timestamp_ms=timestamp_ms)
+    key, value, headers, timestamp_ms, topic_id = record
+    delivery = await producer.send(
+        topic, value, key=key, partition=partition, headers=headers, timestamp_ms=timestamp_ms
     )
+    if topic_id:
+        delivery.batch.require_topic_id(topic_id)
+    return _SentOffset(delivery)

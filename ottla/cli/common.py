@@ -9,7 +9,7 @@ import os
 import shutil
 import sys
 import traceback
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Annotated, Any, NoReturn, TypeVar
 
@@ -226,15 +226,24 @@ def waiting(what: str) -> Iterator[None]:
         yield
 
 
-def report_each(results: Sequence[tuple[str, str]], done: str, *, json: bool) -> None:
-    """Report the result for each name. Exit code 1 if one failed."""
+def report_each(
+    results: Sequence[tuple[str, str]],
+    done: str,
+    *,
+    json: bool,
+    kept_topics: Mapping[str, Mapping[str, str]] | None = None,
+) -> None:
+    """Report the result for each name, and why its `kept_topics` stay. Exit code 1 if one failed."""
+    kept = {name: {"kept_topics": topics} for name, topics in (kept_topics or {}).items() if topics}
     if json:
-        print_json([{"name": name, done: not why, "error": why} for name, why in results])
+        print_json([{"name": name, done: not why, "error": why, **kept.get(name, {})} for name, why in results])
     for name, why in results:
         if why:
             echo(as_line(f"ottla: {name}: {why}"), err=True)
         elif not json:
             echo(as_line(f"{done} {name}"))
+            for topic, reason in (kept_topics or {}).get(name, {}).items():
+                echo(as_line(f"  topic {topic} stays: {reason}"))
     if any(why for _, why in results):
         raise typer.Exit(1)
 

@@ -154,7 +154,9 @@ def delete(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Delete groups without members, with their offsets.
+    """Delete groups without members, with their offsets and the retry logs in which nothing waits.
+
+    It names each of their topics that stays, with the reason.
 
     Example: ottla groups delete billing
     """
@@ -162,20 +164,21 @@ def delete(
     from ottla.client.errors import BrokerError
 
     require_groups(group, all_groups)
+    kept_topics: dict[str, dict[str, str]] = {}
 
     async def work() -> list[tuple[str, str]]:
         results = []
         async with Admin(bootstrap) as admin:
             for name in await names(admin, group):
                 try:
-                    await admin.delete_group(name)
+                    kept_topics[name] = await admin.delete_group(name)
                 except BrokerError as error:
                     results.append((name, str(error)))
                 else:
                     results.append((name, ""))
         return results
 
-    common.report_each(common.ask(work()), "deleted", json=json)
+    common.report_each(common.ask(work()), "deleted", json=json, kept_topics=kept_topics)
 
 
 @app.command(name="delete-offsets")

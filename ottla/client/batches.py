@@ -13,6 +13,7 @@ from ottla.records.record import BatchBuilder, Header
 MAX_IN_FLIGHT = 5
 SEQUENCE_WRAP = 2**31
 EPOCH_MAX = 2**15 - 1
+NO_TOPIC_ID = "00000000-0000-0000-0000-000000000000"
 RECORD_OVERHEAD = 32
 """The maximum overhead of a record for lengths, time and offset, in bytes."""
 
@@ -34,11 +35,12 @@ class Batch:
     __slots__ = (
         "attempts", "awaited", "base_offset", "builder", "cause", "created_s", "done", "error", "forgotten",
         "identity", "in_doubt", "log_append_time_ms", "memory", "number", "partition", "refused", "sequence", "topic",
-        "unreported",
+        "topic_id", "unreported",
     )  # fmt: skip
 
     def __init__(self, topic: str, partition: int, created_s: float, unreported: UnreportedFailures) -> None:
         self.topic = topic
+        self.topic_id = ""
         self.partition = partition
         self.created_s = created_s
         self.builder = BatchBuilder()
@@ -74,6 +76,11 @@ class Batch:
     def count(self) -> int:
         """The number of records."""
         return self.builder.count
+
+    def require_topic_id(self, topic_id: str) -> None:
+        """Have the leader refuse the batch if the topic has another id. Call it before the batch is sent."""
+        # No topic satisfies the records of a batch that require different ids.
+        self.topic_id = topic_id if self.topic_id in ("", topic_id) else NO_TOPIC_ID
 
     def sealed(self, compression: Compression, *, transactional: bool = False) -> bytes:
         """Return the encoded batch, with its producer identity if it has one."""

@@ -81,7 +81,9 @@ class BrokerLink:
         request = pb.ProduceRequest(acks=self._acks, timeout_ms=self._timeout_ms, transactional_id=transactional_id)
         for queue, batch in parts:
             batches = batch.sealed(compression, transactional=bool(transactional_id))
-            request.partitions.add(topic=queue.topic, partition=queue.partition, batches=batches)
+            request.partitions.add(
+                topic=queue.topic, partition=queue.partition, batches=batches, topic_id=batch.topic_id
+            )
         self._outstanding[self._correlation_id] = InFlightRequest(parts, asyncio.get_running_loop().time())
         self._unsent.append(pb.StreamProduceRequest(correlation_id=self._correlation_id, request=request))
         self._wake.set()

@@ -130,18 +130,22 @@ class GroupAdmin:
         )
         return reply.groups[0]
 
-    async def delete_group(self, group_id: str) -> None:
-        """Delete a group without members, with its offsets.
+    async def delete_group(self, group_id: str) -> dict[str, str]:
+        """Delete a group without members, with its offsets and the retry logs in which nothing waits.
 
         Args:
             group_id: The id of the group.
+
+        Returns:
+            The group's topics that stay, each with the reason.
         """
         request = pb.DeleteGroupsRequest(group_ids=[group_id])
-        await self._link(group_id).call(
+        reply = await self._link(group_id).call(
             lambda stub, timeout: stub.DeleteGroups(request, timeout=timeout),
             lambda response: refused(response.groups[0]),
             max_wait_s=MAX_WAIT_S,
         )
+        return {topic.name: topic.reason for topic in reply.groups[0].kept_topics}
 
     async def group_offsets(
         self, group_id: str, partitions: Collection[TopicPartition] | None = None

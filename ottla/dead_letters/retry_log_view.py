@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ottla.retries.core.redrive import Redrive
-from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read
+from ottla.retries.core.retry_log_records import CLOSING, RetryLogRecord, RetryRecordType, read
 from ottla.retries.ports import Logs, NewRecord, RecordGoneError
 
 NEVER = 1 << 63
@@ -17,13 +17,21 @@ class RetryLogView:
         self._topic = topic
         self._partition = partition
         self._next = -1
+        self._log_id = ""
         # The first claim that another process has written since the last `write`.
         self._claimed_at = NEVER
         self.claim = -1
         """The offset of the latest claim that was read."""
+        self.is_closing = False
+        """Whether that is a closing claim: the log may be deleted with everything that follows it."""
 
     async def read_on(self) -> None:
         """Read up to the end of the log."""
+        log_id = await self._logs.topic_id(self._topic)
+        if log_id != self._log_id:
+            # Nothing that was read from a deleted log, or written to it, counts.
+            self._log_id, self.is_closing = log_id, False
+            self._next = self._claimed_at = self.claim = -1
         while True:
             try:
                 if self._next < 0:
@@ -40,7 +48,7 @@ class RetryLogView:
             for record in records:
                 mark = read(record.headers)
                 if mark is not None and mark.kind is RetryRecordType.CLAIM:
-                    self.claim = record.offset
+                    self.claim, self.is_closing = record.offset, mark.how == CLOSING
                     self._claimed_at = min(self._claimed_at, record.offset)
             self._next = records[-1].offset + 1
 
@@ -52,7 +60,9 @@ class RetryLogView:
         headers = RetryLogRecord(RetryRecordType.REDRIVE, self.claim).headers()
         self._claimed_at = NEVER
         sent = [
-            await self._logs.send(self._topic, self._partition, NewRecord(key, redrive.value(), headers))
+            await self._logs.send(
+                self._topic, self._partition, NewRecord(key, redrive.value(), headers, topic_id=self._log_id)
+            )
             for key, redrive in redrives
         ]
         offsets = [await offset for offset in sent]

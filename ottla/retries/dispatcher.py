@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from ottla.records.placeholders import placeholder_reason
 from ottla.records.record import Record
-from ottla.retries import topic_names
 from ottla.retries.action_writer import ActionWriter, ClaimedPartition, read_copy
 from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core.actions import HandlerCall
@@ -93,7 +92,7 @@ class Dispatcher:
         self._dead_letters = dead_letters
         self._positions = positions
         self._clock = clock
-        self._retry_log = RetryLog(logs, topic_names.retry_log(source.group, source.topic), source.partition, clock)
+        self._retry_log = RetryLog(logs, source, clock)
         self._engine = RetryEngine(settings.retry, RetryLogState(), 0, "", settings.limits)
         self.buffered = BufferedRecords()
         self.has_memory = True
@@ -103,7 +102,7 @@ class Dispatcher:
         self._writer: ActionWriter
         self._calls: PartitionCalls | None = None
 
-    async def claim(self, position: tuple[int, str], member: str, topic_id: str) -> None:
+    async def claim(self, position: tuple[int, str], member: str, topic_id: str, retry_log_id: str) -> None:
         """Take the partition over.
 
         Args:
@@ -112,7 +111,7 @@ class Dispatcher:
         """
         self.topic_id = topic_id
         try:
-            retry_state = await self._retry_log.claim(position[0], member, topic_id)
+            retry_state = await self._retry_log.claim(position[0], member, topic_id, retry_log_id)
             await self._give_up_orphans(retry_state.orphans.values())
             if is_reset(*position):
                 await self._begin_replay(retry_state, position[0])

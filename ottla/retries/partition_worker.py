@@ -7,8 +7,9 @@ from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
+from ottla.retries import topic_names
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.dispatcher import Dispatcher, DispatchSettings, PartitionState
 from ottla.retries.outage import Outage, is_outage
@@ -61,6 +62,10 @@ class PartitionOwner(Protocol):
 
     async def topic_id(self) -> str:
         """Return the topic's id, which changes when the topic is deleted and recreated."""
+        ...
+
+    async def create_retry_log(self) -> None:
+        """Create the topic's retry log unless it exists."""
         ...
 
     async def commit(self, position: tuple[int, str]) -> None:
@@ -274,10 +279,21 @@ class PartitionWorker:
             # skip the records that have arrived since.
             return None
         self._claims += 1
-        topic_id = await self._owner.topic_id()
+        topic_id, retry_log_id = await self._owner.topic_id(), await self._retry_log_id()
         dispatcher = Dispatcher(self.source, self._settings, self._logs, self._dead_letters, self, self._clock)
-        await dispatcher.claim(position, f"{self._owner.member_id}/{self._claims}", topic_id)
+        await dispatcher.claim(position, f"{self._owner.member_id}/{self._claims}", topic_id, retry_log_id)
         return dispatcher, position[0]
+
+    async def _retry_log_id(self) -> str:
+        """Return the id of the retry log, and create the log again if it was deleted."""
+        name = topic_names.retry_log(self.source.group, self.source.topic)
+        try:
+            return await self._logs.topic_id(name)
+        except OttlaError as error:
+            if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise
+        await self._owner.create_retry_log()
+        return await self._logs.topic_id(name)
 
     async def _wake(self, dispatcher: Dispatcher, executor: Executor) -> None:
         executor.wake()

@@ -27,6 +27,8 @@ class NewRecord(NamedTuple):
     value: bytes | None
     headers: Sequence[Header]
     timestamp_ms: int | None = None
+    topic_id: str = ""
+    """The append fails if the topic has another id; "" for any."""
 
 
 class LogReader(Protocol):
@@ -52,6 +54,14 @@ class Logs(Protocol):
 
     async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
         """Read from an offset on, at least one record; none at the end. Raises RecordGoneError."""
+        ...
+
+    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
+        """Return a topic's id. Raises an error with the code UNKNOWN_TOPIC_OR_PARTITION if there is no such topic.
+
+        Args:
+            latest: Ask the controller, because a node may not know yet that the topic was deleted.
+        """
         ...
 
     async def start(self, topic: str, partition: int) -> int:

@@ -8,10 +8,12 @@ import msgspec
 
 from ottla.records.batch import NO_TIMESTAMP
 from ottla.records.record import Record
+from ottla.retries import topic_names
 from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.redrive import read as read_redrive
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, copy_headers, original, read
 from ottla.retries.core.retry_log_state import RetryLogState
+from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.ports import DueClock, FencedError, Logs, NewRecord
 from ottla.retries.record_lookup import RecordLookup
 
@@ -21,7 +23,9 @@ CLOCK_SKEW_MS = 60_000
 class RetryLog:
     """Belongs to the owner of the source's partition from `claim` on, until another member claims it."""
 
-    def __init__(self, logs: Logs, topic: str, partition: int, clock: DueClock) -> None:
+    def __init__(self, logs: Logs, source: SourcePartition, clock: DueClock) -> None:
+        topic, partition = topic_names.retry_log(source.group, source.topic), source.partition
+        self._group = source.group
         self._logs = logs
         self._clock = clock
         self._topic = topic
@@ -32,25 +36,31 @@ class RetryLog:
         self._seen_to = -1
         self._progress = asyncio.Event()
         self._claimed_at = self._claim_seen = -1
-        self._member = self._source = ""
+        self._member = self._source = self._log_id = ""
         self.length = 0
         """The number of records in the log, or somewhat more."""
 
     def __repr__(self) -> str:
         return f"{self._topic}-{self._partition}"
 
-    async def claim(self, committed: int, member: str, source: str) -> RetryLogState:
-        """Take the partition over, and read what earlier owners have written.
+    async def claim(self, committed: int, member: str, source: str, log_id: str) -> RetryLogState:
+        """Take the partition over, and read what earlier owners have written. Raises FencedError.
 
         Args:
             committed: The group's offset.
             member: A unique name.
             source: The topic's id.
+            log_id: The retry log's id. All appends name it: in a recreated log, the claim's offset means nothing.
         """
-        self._member, self._source = member, source
+        self._member, self._source, self._log_id = member, source, log_id
         await self._new_claim(committed)
         retry_state = RetryLogState()
         await self._read_into(retry_state, self._claimed_at)
+        if (retry_state.claim, retry_state.owner) != (self._claimed_at, member):
+            raise FencedError(f"{self!r} was cleaned or recreated while it was read")
+        # The replicas of a deleted log accept records until they learn of the deletion.
+        if retry_state.has_closing_claim and await self._logs.topic_id(self._topic, latest=True) != log_id:
+            raise FencedError(f"{self!r} was deleted and recreated")
         self._claim_seen = self._claimed_at
         return retry_state
 
@@ -85,9 +95,13 @@ class RetryLog:
         await self.until_seen(self._claimed_at)
 
     async def _new_claim(self, committed: int) -> None:
-        mark = RetryLogRecord(RetryRecordType.CLAIM, offset=committed, how=self._member, source=self._source)
-        sent = await self._logs.send(self._topic, self._partition, NewRecord(None, None, mark.headers()))
-        self._claimed_at = await sent
+        mark = RetryLogRecord(
+            RetryRecordType.CLAIM, offset=committed, how=self._member, source=self._source, group=self._group
+        )
+        self._claimed_at = await (await self._append(NewRecord(None, None, mark.headers())))
+
+    async def _append(self, record: NewRecord) -> Awaitable[int]:
+        return await self._logs.send(self._topic, self._partition, record._replace(topic_id=self._log_id))
 
     async def send(
         self,
@@ -110,7 +124,7 @@ class RetryLog:
             is_plausible = NO_TIMESTAMP <= record.timestamp_ms <= self._clock.now_ms() + CLOCK_SKEW_MS
             timestamp_ms = record.timestamp_ms if is_plausible else None
             new = NewRecord(record.key, record.value, [*headers, *copy_headers(record)], timestamp_ms)
-        return await self._logs.send(self._topic, self._partition, new)
+        return await self._append(new)
 
     async def record(self, at: int) -> Record:
         """Return a record that waits here, as it was in the source except for its offset. Raises RecordGoneError."""

@@ -86,7 +86,7 @@ class MemoryPartition:
 
     def append(self, record: NewRecord, now_ms: int) -> int:
         """Append a record, and return its offset."""
-        key, value, headers, timestamp_ms = record
+        key, value, headers, timestamp_ms, _ = record
         offset = self.end
         self.records.append(
             Record(offset, now_ms if timestamp_ms is None else timestamp_ms, key, value, tuple(headers))
@@ -213,7 +213,7 @@ class MemoryCluster:
         """Create a topic with as many partitions as another one."""
         self.widen(name, 1 if like is None else len(self.topics[like]))
 
-    async def topic_id(self, topic: str) -> str:
+    async def topic_id(self, topic: str, *, latest: bool = False) -> str:  # noqa: ARG002
         """Return the topic's id."""
         return self.ids[topic]
 

@@ -965,23 +965,52 @@ class DeleteGroupsRequest(_message.Message):
 Global___DeleteGroupsRequest: _TypeAlias = DeleteGroupsRequest  # noqa: Y015
 
 @_typing.final
+class KeptTopic(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    reason: _builtins.str
+    """A sentence for people."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___KeptTopic: _TypeAlias = KeptTopic  # noqa: Y015
+
+@_typing.final
 class DeletedGroup(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_ID_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
+    KEPT_TOPICS_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
+    @_builtins.property
+    def kept_topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___KeptTopic]:
+        """The group's topics that were not deleted with it, as far as the caller may describe them."""
+
     def __init__(
         self,
         *,
         group_id: _builtins.str = ...,
         error: _common_pb2.Error | None = ...,
+        kept_topics: _abc.Iterable[Global___KeptTopic] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "group_id", b"group_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "group_id", b"group_id", "kept_topics", b"kept_topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

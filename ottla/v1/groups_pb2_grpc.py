@@ -169,7 +169,7 @@ class GroupServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeleteGroups(self, request, context):
-        """Delete groups that have no members, together with their offsets.
+        """Delete groups that have no members, together with their offsets and the retry logs in which nothing waits.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

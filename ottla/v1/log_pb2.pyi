@@ -244,10 +244,13 @@ class PartitionProduce(_message.Message):
     BATCHES_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     SEQUENCE_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     batches: _builtins.bytes
     """Kafka record batches (magic 2)."""
+    topic_id: _builtins.str
+    """Optional. If the topic has another id, because it was deleted and recreated, the error is UNKNOWN_TOPIC_ID."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___Record]:
         """Alternatively, plain records, which the broker packs into one uncompressed batch."""
@@ -264,10 +267,11 @@ class PartitionProduce(_message.Message):
         batches: _builtins.bytes = ...,
         records: _abc.Iterable[Global___Record] | None = ...,
         sequence: Global___ProducerSequence | None = ...,
+        topic_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["sequence", b"sequence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "partition", b"partition", "records", b"records", "sequence", b"sequence", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "partition", b"partition", "records", b"records", "sequence", b"sequence", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

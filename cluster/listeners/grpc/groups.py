@@ -47,6 +47,8 @@ from ottla.wire.messages.offset_commit import (
 
 Context = grpc.aio.ServicerContext[Any, Any]
 DEFAULT_CLIENT_ID = "ottla"
+KEPT_TOPICS_S = 5.0
+"""How long DeleteGroups waits for the deletion of retry logs, which continues afterwards."""
 
 
 class _Static(Protocol):
@@ -264,7 +266,9 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         )
 
     async def DeleteGroups(self, request: pb.DeleteGroupsRequest, context: Context) -> pb.DeleteGroupsResponse:
-        """Delete groups together with their offsets."""
+        """Delete groups together with their offsets, and name their topics that stay."""
+        loop, time_left_s = asyncio.get_running_loop(), context.time_remaining()
+        deadline_s = loop.time() + (KEPT_TOPICS_S if time_left_s is None else min(KEPT_TOPICS_S, time_left_s / 2))
         response = pb.DeleteGroupsResponse()
         yield_budget = YieldBudget()
         for group_id in dict.fromkeys(request.group_ids):
@@ -275,6 +279,11 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             except OttlaError as refusal:
                 error = to_proto(refusal)
             response.groups.add(group_id=group_id, error=error)
+        for group in response.groups:
+            if not group.HasField("error"):
+                await yield_budget.pause()
+                kept = await self._groups.kept_topics(self._caller(context), group.group_id, deadline_s - loop.time())
+                group.kept_topics.extend(pb.KeptTopic(name=name, reason=reason) for name, reason in kept.items())
         return response
 
 

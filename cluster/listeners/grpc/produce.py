@@ -117,7 +117,7 @@ class GrpcProduce:
             if isinstance(batches, OttlaError):
                 refused[index] = Produced(partition.topic, partition.partition, batches)
             else:
-                parts.append(PartitionBatches(partition.topic, partition.partition, batches))
+                parts.append(PartitionBatches(partition.topic, partition.partition, batches, partition.topic_id))
         acks = _ACKS.get(request.acks, int(request.acks))
         if self._handler.needs_steps(caller, parts, transaction):
             results = await self._handler.append_records_in_steps(caller, parts, acks, connection_id, transaction)

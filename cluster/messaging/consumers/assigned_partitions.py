@@ -117,8 +117,7 @@ class AssignedPartitions:
                 self._records,
                 self._commits,
                 self._logs,
-                self._node.metadata_view,
-                self._node.join_limiter,
+                self._node,
                 latest=self._options.latest,
             )
             worker = PartitionWorker(source, self._settings, owner, self._logs, self._dead_letters, self._clock)

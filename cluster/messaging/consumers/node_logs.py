@@ -12,6 +12,7 @@ from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, Publi
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder, Record
 from ottla.retries.ports import NewRecord, RecordGoneError
@@ -56,7 +57,9 @@ class NodeLogs:
         order = self._orders.get((topic, partition))
         if order is None or order.error is not None:
             order = self._orders[topic, partition] = PublishOrder()
-        return _AppendedOffset(self._node.publish.submit(THIS_BROKER, topic, partition, batch, MAX_WAIT_S, order))
+        return _AppendedOffset(
+            self._node.publish.submit(THIS_BROKER, topic, partition, batch, MAX_WAIT_S, order, record.topic_id)
+        )
 
     async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
         """Return records from `offset` on.
@@ -76,6 +79,14 @@ class NodeLogs:
                 return records
             offset = reply.next_offset
 
+    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
+        """Return a topic's id. Raises UnknownTopicError, and with `latest` NotCaughtUpError."""
+        view = self._node.metadata_view
+        topic_image = (await view.latest_image() if latest else view.image).topics_by_name.get(topic)
+        if topic_image is None:
+            raise UnknownTopicError(f"there is no topic {topic!r} any more")
+        return str(topic_image.topic_id)
+
     async def start(self, topic: str, partition: int) -> int:
         """Return the log start offset."""
         return (await self._node.leaders.call(GetOffsetRange(topic, partition))).start
@@ -83,6 +94,11 @@ class NodeLogs:
     async def end(self, topic: str, partition: int) -> int:
         """Return the offset of the next record."""
         return (await self._node.leaders.call(GetOffsetRange(topic, partition))).end
+
+    async def offset_range(self, topic: str, partition: int) -> tuple[int, int]:
+        """Return `start` and `end` with one request."""
+        answer = await self._node.leaders.call(GetOffsetRange(topic, partition))
+        return answer.start, answer.end
 
     async def stable_end(self, topic: str, partition: int) -> int:
         """Return the last stable offset."""

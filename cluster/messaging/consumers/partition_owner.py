@@ -2,11 +2,10 @@
 
 from contextlib import AbstractAsyncContextManager
 
-from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
-from ottla.cluster.services.metadata_view import MetadataView
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import Executor
@@ -22,8 +21,7 @@ class NodePartitionOwner:
         records: OutstandingRecords,
         commits: OffsetCommitter,
         logs: NodeLogs,
-        metadata_view: MetadataView,
-        join_limiter: JoinLimiter,
+        node: ConsumerDependencies,
         *,
         latest: bool,
     ) -> None:
@@ -33,13 +31,12 @@ class NodePartitionOwner:
         self._records = records
         self._commits = commits
         self._logs = logs
-        self._metadata_view = metadata_view
-        self._join_limiter = join_limiter
+        self._node = node
         self._latest = latest
 
     def turn(self) -> AbstractAsyncContextManager[None]:
         """Hold a slot for claiming the partition, because a consumer may have many."""
-        return self._join_limiter.turn()
+        return self._node.join_limiter.turn()
 
     async def start_position(self) -> tuple[tuple[int, str], bool]:
         """Return the position to start from, and whether the group has committed it."""
@@ -53,8 +50,12 @@ class NodePartitionOwner:
 
     async def topic_id(self) -> str:
         """Return the id of the topic, which changes when the topic is recreated."""
-        topic = self._metadata_view.image.topics_by_name.get(self._source.topic)
+        topic = self._node.metadata_view.image.topics_by_name.get(self._source.topic)
         return str(topic.topic_id) if topic is not None else ""
+
+    async def create_retry_log(self) -> None:
+        """Create the topic's retry log unless it exists."""
+        await self._node.side_topics.create_retry_log(self._source.group, self._source.topic)
 
     async def commit(self, position: tuple[int, str]) -> None:
         """Commit a position of the group. Raises OttlaError when another member owns the partition."""

@@ -143,7 +143,7 @@ class AtomicPublishService:
         try:
             counts = tuple([await self._publish.partitions(request.caller, topic) for topic in request.topics])
             batches = await request.batches(counts)
-            for topic, partition, batch in batches:
+            for topic, partition, batch, _ in batches:
                 await self._publish.check_size(topic, batch)
                 self._publish.check_writable(topic, partition)
         except (UnknownTopicError, BatchTooLargeError, PublishNotConfirmedError) as error:

@@ -50,6 +50,7 @@ class PublishBatches(msgspec.Struct, frozen=True, array_like=True):
     timeout_ms: int
     batches: Sequence[bytes]
     transactional_id: str | None = None
+    topic_id: str = ""
 
 
 PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
@@ -149,7 +150,9 @@ class PublishLeader:
     def _may_join(self, sent: PublishBatches, request_ids: set[int]) -> bool:
         """Return whether the caller may append and repeats no request. Adds its ids to those of the round."""
         try:
-            partition = self._produce.partition(sent.caller, PartitionBatches(sent.topic, sent.partition, b""))
+            partition = self._produce.partition(
+                sent.caller, PartitionBatches(sent.topic, sent.partition, b"", sent.topic_id)
+            )
             partition.require_writable(acks_all=True)
             new_ids = {parse_header(batch).producer_id for batch in sent.batches}
         except OttlaError:
@@ -208,7 +211,7 @@ class PublishLeader:
         return results
 
     async def _append(self, sent: PublishBatches, batch: bytes, transaction: ProducerTransaction | None) -> Produced:
-        requests = (PublishedBatches(sent.topic, sent.partition, batch),)
+        requests = (PublishedBatches(sent.topic, sent.partition, batch, sent.topic_id),)
         if self._produce.needs_steps(sent.caller, requests, transaction):
             steps = self._produce.append_records_in_steps(sent.caller, requests, ACKS_ALL, transaction=transaction)
             return (await steps)[0]

@@ -140,11 +140,21 @@ class PublishService:
             order.stop_sending()
 
     def submit(
-        self, caller: Caller, topic: str, partition: int, batch: bytes, max_wait_s: float, order: PublishOrder | None
+        self,
+        caller: Caller,
+        topic: str,
+        partition: int,
+        batch: bytes,
+        max_wait_s: float,
+        order: PublishOrder | None,
+        topic_id: str = "",
     ) -> Outcome:
-        """Begin to publish a batch, after the caller's earlier ones for this partition."""
+        """Begin to publish a batch, after the caller's earlier ones for this partition.
+
+        With `topic_id`, a topic that has another id refuses it.
+        """
         return self.rounds.submit(
-            _PartitionLeader(self, caller, topic, partition), batch, len(batch), max_wait_s, order
+            _PartitionLeader(self, caller, topic, partition, topic_id=topic_id), batch, len(batch), max_wait_s, order
         )
 
     def abandon_old_leaders(self, old: MetadataImage, new: MetadataImage) -> None:
@@ -174,6 +184,7 @@ class _PartitionLeader(NamedTuple):
     topic: str
     partition: int
     transactional_id: str | None = None
+    topic_id: str = ""
 
     @property
     def name(self) -> str:
@@ -185,5 +196,7 @@ class _PartitionLeader(NamedTuple):
 
     async def attempt(self, batches: Sequence[bytes], timeout_s: float) -> CommittedBatches:
         timeout_ms = int(DEADLINE_FRACTION * timeout_s * 1000)
-        sent = PublishBatches(self.caller, self.topic, self.partition, timeout_ms, batches, self.transactional_id)
+        sent = PublishBatches(
+            self.caller, self.topic, self.partition, timeout_ms, batches, self.transactional_id, self.topic_id
+        )
         return await self.service.send(sent, timeout_s)

@@ -40,6 +40,8 @@ def _changes(request: q.ControllerRequest, reply: Reply | None) -> Iterator[tupl
             if isinstance(reply, TopicsDeleted):
                 names = tuple(topic.name for topic in reply.topics if topic.refusal is None)
             yield from ((AuditKind.TOPIC_DELETED, f"topic:{name}", "") for name in names)
+        case q.DeleteRetryLog(name=name):
+            yield AuditKind.TOPIC_DELETED, f"topic:{name}", "its group no longer exists"
         case q.AlterConfigs(validate_only=False):
             for change in _accepted(request.changes, reply.changes if isinstance(reply, ConfigsAltered) else None):
                 resource = f"{ResourceType(change.resource.type).name.lower()}:{change.resource.name}"

@@ -21,6 +21,8 @@ TIMESTAMP = f"{PREFIX}timestamp"
 _INTEGER = re.compile(rb"-?\d{1,19}")
 FROM_SOURCE = -1
 """Stands for the number of a dead letter if the record came from the source and was not given up since."""
+CLOSING = "closing"
+"""Stands for the member in the claim that a node writes before it deletes the log."""
 
 
 class RetryRecordType(StrEnum):
@@ -28,7 +30,8 @@ class RetryRecordType(StrEnum):
 
     CLAIM = "claim"
     """A member owns the source's partition from now on. `offset` is the group's committed offset. `source` is the
-    topic's id: a topic that was deleted and recreated has other records at the same offsets.
+    topic's id: a topic that was deleted and recreated has other records at the same offsets. `how` is the member, or
+    `CLOSING`. `group` is the group's name, of which the log's name may have only a hash.
     """
     LEFT = "left"
     """The owner has left properly."""
@@ -85,6 +88,7 @@ class RetryLogRecord(NamedTuple):
     """The source offset of the key's previous record, if its copy was not acknowledged yet. This copy counts only if
     that one is in the log, too.
     """
+    group: str = ""
     version: int = 1
 
     @property
@@ -109,7 +113,7 @@ class RetryLogRecord(NamedTuple):
 
 OPTIONAL = {
     name: RetryLogRecord._field_defaults[name]
-    for name in ("excused", "failed_ms", "crashes", "proven", "reason", "after")
+    for name in ("excused", "failed_ms", "crashes", "proven", "reason", "after", "group")
 }
 
 
@@ -164,4 +168,5 @@ def _mark(fields: Mapping[str, str]) -> RetryLogRecord:
         proven=int(fields.get("proven", 0)),
         reason=fields.get("reason", ""),
         after=int(fields.get("after", -1)),
+        group=fields.get("group", ""),
     )

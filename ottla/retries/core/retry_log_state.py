@@ -7,7 +7,7 @@ import msgspec
 
 from ottla.retries.core import redrive
 from ottla.retries.core.attempts import ALONE, NOT_YET, RUNNING, Attempts
-from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution, RetryLogRecord, RetryRecordType
+from ottla.retries.core.retry_log_records import CLOSING, FROM_SOURCE, Resolution, RetryLogRecord, RetryRecordType
 
 
 class RecordLocation(NamedTuple):
@@ -38,6 +38,10 @@ class RetryLogState:
     def __init__(self) -> None:
         self.claim = -1
         """The offset of the latest claim: its writer owns the partition."""
+        self.owner = ""
+        """The writer of that claim."""
+        self.has_closing_claim = False
+        """Whether a node has begun to delete the log at some time."""
         self.claims_in_vain = 0
         """How many owners in a row have claimed the partition without making progress or leaving properly."""
         self.tried: dict[int, Attempts] = {}
@@ -52,7 +56,8 @@ class RetryLogState:
         """Records that waited in the retry log when their topic was deleted, by offset."""
         self.last_offset = -1
         """The highest offset of the source about which the log says anything."""
-        self._source = ""
+        self.source = ""
+        """The id of the source topic in the latest claim."""
         self._claimed_at = -1
         self._waiting: dict[int, RetryingRecord] = {}
         # All records of the source that were ever copied here, resolved ones included.
@@ -69,7 +74,9 @@ class RetryLogState:
             in_vain = mark.offset == self._claimed_at
             self.claims_in_vain = self.claims_in_vain + 1 if in_vain else 0
             self.claim, self._claimed_at = at, mark.offset
-            if mark.source != self._source:
+            self.owner = mark.how
+            self.has_closing_claim |= mark.how == CLOSING
+            if mark.source != self.source:
                 self._reset_for_new_topic(mark.source)
             return
         if mark.claim != self.claim:
@@ -101,7 +108,7 @@ class RetryLogState:
             self.left_source(waiting.offset, waiting.key, waiting.dead_letter)
 
     def _reset_for_new_topic(self, source: str) -> None:
-        self._source = source
+        self.source = source
         self.orphans |= self._waiting
         self._waiting.clear()
         self._forget_source()

@@ -96,6 +96,8 @@ class ListenerUnderTest:
     def shard(self, _group_id: str) -> "ListenerUnderTest":
         return self
 
+    shard_for_member = shard
+
     def shards(self) -> list["ListenerUnderTest | EndedShard"]:
         return [EndedShard(), self] if self.ended else [self]
 

@@ -121,7 +121,7 @@ class Process:
         count = 1 if like is None else len(self._harness.topics[like])
         self._harness.partition(name, count - 1)
 
-    async def topic_id(self, topic: str) -> str:
+    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
         return topic
 
     async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:

@@ -57,7 +57,7 @@ def test_a_claim_that_is_cancelled_reads_no_further() -> None:
         )
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.01):
-                await dispatcher.claim((0, ""), "member", "")
+                await dispatcher.claim((0, ""), "member", "", "")
         return logs.tail.closed
 
     assert asyncio.run(work())

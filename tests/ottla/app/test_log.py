@@ -142,7 +142,7 @@ def test_a_handler_that_runs_for_more_than_five_minutes_is_reported_once(caplog:
 class WithoutTopic(Process):
     """A cluster in which one topic is missing."""
 
-    async def topic_id(self, topic: str) -> str:
+    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
         if topic == "nowhere":
             code = common_pb2.ErrorCode.ValueType(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION.value)
             raise BrokerError(common_pb2.Error(code=code, message="there is no topic nowhere"))

@@ -78,6 +78,18 @@ def test_a_group_without_members_is_listed_described_moved_and_deleted(
     assert "there is no group invoice (GROUP_ID_NOT_FOUND)" in gone.err
 
 
+def test_a_deleted_group_names_its_topics_that_stay(cluster: LocalCluster, ottla: Ottla) -> None:
+    for group in ("audit", "archive"):
+        _commit(cluster, f"{group}-events", group, {0: 1, 1: 1})
+        assert ottla(f"topics create {group}.dead-letters").code == 0
+    assert (
+        ottla("groups delete audit").out
+        == "deleted audit\n  topic audit.dead-letters stays: dead letters always stay\n"
+    )
+    (result,) = ottla("groups delete archive --json").facts
+    assert result["kept_topics"] == {"archive.dead-letters": "dead letters always stay"}
+
+
 def test_a_group_with_a_member_is_not_moved_nor_deleted(cluster: LocalCluster, ottla: Ottla) -> None:
     _commit(cluster, "parcels", "shipping", {0: 10, 1: 10})
 

@@ -28,7 +28,7 @@ def test_a_backlog_is_read_only_when_the_client_asks_for_records() -> None:
         dispatcher = Dispatcher(
             SourcePartition("g", "t", 0), settings, MemoryCluster(), Mock(), AsyncMock(), SdkClock()
         )
-        await dispatcher.claim((0, ""), "member", "")
+        await dispatcher.claim((0, ""), "member", "", "")
         records = InFlightRecords("1", dispatcher, reader, InFlightLimit(10, 1 << 20), RecordMemory(1 << 30), Mock())
         for portion in range(2):
             await asyncio.sleep(1)

@@ -37,7 +37,7 @@ async def backlog(topics: str, limit: InFlightLimit, commits: Mock) -> AsyncIter
     for topic in topics:
         source, settings = SourcePartition("g", topic, 0), DispatchSettings(Retry(), HandlerLimits(len(BACKLOG)))
         dispatcher = Dispatcher(source, settings, MemoryCluster(), Mock(), AsyncMock(), SdkClock())
-        await dispatcher.claim((0, ""), "member", "")
+        await dispatcher.claim((0, ""), "member", "", "")
         dispatcher.feed(BACKLOG)
         partitions.append(records.open_partition(dispatcher, Mock(advance=asyncio.Event().wait)))
         partitions[-1].wake()

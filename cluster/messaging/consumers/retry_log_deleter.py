@@ -1,0 +1,312 @@
+"""Deletes the retry logs of groups that no longer exist, on the groups' coordinator (decision 0021).
+
+Nothing is stored about a deletion: each coordinator looks for retry logs without a group, so it also finishes what a
+crash has interrupted. Three rules make sure that no record waits in a log when it is deleted:
+
+- A closing claim in each partition fences all earlier writers. The log is read up to it.
+- From before that claim until the outcome of the deletion is known, this node lets no member join the group. Only a
+  member can commit an offset beyond a record that it has copied to the log.
+- The controller deletes the log by its id, and only while this node is still the coordinator.
+"""
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from uuid import UUID
+
+from ottla.cluster.coordination.errors import CoordinatorError
+from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.groups.coordinator import Coordinator
+from ottla.cluster.groups.coordinators import Coordinators
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.group_topics import CONFIGS
+from ottla.cluster.messaging.consumers.node_logs import NodeLogs
+from ottla.cluster.messaging.consumers.retry_log_contents import (
+    DeadLetterContents,
+    KeepReason,
+    PartitionContents,
+    usual_reason,
+)
+from ottla.cluster.security.caller import THIS_BROKER
+from ottla.cluster.services.admin import AdminService
+from ottla.common.node_log import get_logger
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.effective_config import topic_resource
+from ottla.kraft.metadata.image import MetadataImage, TopicImage
+from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL
+from ottla.kraft.metadata.requests import DeleteRetryLog
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.retries import topic_names
+from ottla.retries.ports import NewRecord
+
+log = get_logger("consumers")
+
+SEARCH_S = 30.0
+"""How often a node looks for retry logs without a group."""
+MAX_PAUSE_S = 3600.0
+"""The pause between the checks of a log that stays doubles up to this time, because each check reads the log."""
+CLOSE_S = 10.0
+"""How long members may be refused while the closing claims are written and read."""
+RETRY_S = 0.2
+GROUPS_AT_ONCE = 4
+READ_BYTES = 64 << 10
+SUFFIX = f".{topic_names.RETRY_LOG}"
+
+
+@dataclass(slots=True)
+class _KnownLog:
+    """What this node knows about a retry log."""
+
+    group: str | None
+    """None while only a hash of the name is known."""
+    saw_group_end: bool = False
+    reason: KeepReason = KeepReason.NOT_CHECKED
+    due_s: float = 0.0
+    pause_s: float = SEARCH_S / 2
+
+    def postpone(self, reason: KeepReason) -> None:
+        self.reason, self.due_s = reason, asyncio.get_running_loop().time() + self.pause_s
+        self.pause_s = min(2 * self.pause_s, MAX_PAUSE_S)
+
+    @property
+    def is_due(self) -> bool:
+        return self.due_s <= asyncio.get_running_loop().time()
+
+
+class RetryLogDeleter:
+    """Deletes retry logs in which nothing waits; implements `RetryLogDeletion`."""
+
+    def __init__(self, node: ConsumerDependencies, coordinators: Coordinators, admin: AdminService) -> None:
+        self._node = node
+        self._coordinators = coordinators
+        self._admin = admin
+        self._known: dict[UUID, _KnownLog] = {}
+        self._running: dict[str, asyncio.Task[None]] = {}
+        self._slots = asyncio.Semaphore(GROUPS_AT_ONCE)
+        self._tasks: asyncio.TaskGroup | None = None
+
+    async def run_deletions(self) -> None:
+        """Look for retry logs without a group until cancelled."""
+        async with asyncio.TaskGroup() as self._tasks:
+            try:
+                while True:
+                    await asyncio.sleep(SEARCH_S)
+                    await self._search()
+            finally:
+                self._tasks = None
+
+    def group_deleted(self, group_id: str) -> None:
+        """Begin to delete the retry logs of a group."""
+        retry_logs = self._topics_of(group_id, SUFFIX)
+        for topic in retry_logs:
+            self._known[topic.topic_id] = _KnownLog(group_id, saw_group_end=True)
+        if retry_logs:
+            self._start(group_id, retry_logs)
+
+    async def kept_topics(self, group_id: str, max_wait_s: float) -> dict[str, str]:
+        """Wait for the end of that, and return why each of the group's remaining topics stays."""
+        await self._wait(group_id, max(0.0, max_wait_s))
+        kept = {}
+        for topic in self._topics_of(group_id, *topic_names.SUFFIXES):
+            known = self._known.get(topic.topic_id)
+            kept[topic.name] = str(usual_reason(topic.name) if known is None else known.reason)
+        return dict(sorted(kept.items()))
+
+    def _topics_of(self, group: str, *suffixes: str) -> list[TopicImage]:
+        prefix, topics = topic_names.group_prefix(group), self._admin.image.topics_by_name
+        return [topics[name] for name in topics if name.startswith(prefix) and name.endswith(suffixes)]
+
+    async def _search(self) -> None:
+        ended = [group for shard in self._coordinators.all_shards() for group in shard.machine.take_deleted_groups()]
+        yield_budget, ended_by_prefix = YieldBudget(), {}
+        for group in ended:
+            await yield_budget.pause()
+            ended_by_prefix[topic_names.group_prefix(group)] = group
+        image = self._admin.image
+        self._known = {topic_id: known for topic_id, known in self._known.items() if topic_id in image.topics_by_id}
+        for topic in [topic for name, topic in image.topics_by_name.items() if name.endswith(SUFFIX)]:
+            await yield_budget.pause()
+            if (ended_group := ended_by_prefix.get(f"{topic.name.partition('.')[0]}.")) is not None:
+                self._known[topic.topic_id] = _KnownLog(ended_group, saw_group_end=True)
+            elif topic.topic_id not in self._known:
+                self._known[topic.topic_id] = _KnownLog(topic_names.group_of(topic.name))
+            known = self._known[topic.topic_id]
+            if known.group is None and known.is_due:
+                await self._find_group(topic, known)
+            if known.group is not None and known.is_due and self._shard_without(known.group) is not None:
+                self._start(known.group, [topic])
+                await self._wait(known.group, None)
+
+    async def _find_group(self, topic: TopicImage, known: _KnownLog) -> None:
+        """Read the group's name from the claims of a log."""
+        try:
+            for partition in topic.partitions:
+                contents = PartitionContents(topic.name)
+                await _read_on(NodeLogs(self._node), topic.name, partition, contents)
+                if contents.group is not None:
+                    known.group = contents.group
+                    return
+        except OttlaError as error:
+            self._log_failure(topic, error)
+        known.postpone(KeepReason.NOT_CHECKED)
+
+    def _shard_without(self, group: str) -> CoordinatorShard[Coordinator] | None:
+        """Return the group's shard if this node is its coordinator, and the group does not exist."""
+        with suppress(CoordinatorError):
+            shard = self._coordinators.shard(group)
+            if not shard.require_loaded().exists(group):
+                return shard
+        return None
+
+    def _start(self, group: str, retry_logs: Sequence[TopicImage]) -> None:
+        """Start a task for a group unless it has one. The next search finds the logs that this leaves out."""
+        if self._tasks is not None and group not in self._running:
+            self._running[group] = self._tasks.create_task(self._delete_all(group, retry_logs))
+
+    async def _wait(self, group: str, max_wait_s: float | None) -> None:
+        if (task := self._running.get(group)) is not None:
+            await asyncio.wait((task,), timeout=max_wait_s)
+
+    async def _delete_all(self, group: str, retry_logs: Sequence[TopicImage]) -> None:
+        logs = NodeLogs(self._node)
+        try:
+            async with self._slots:
+                for topic in retry_logs:
+                    known = self._known.get(topic.topic_id)
+                    if known is None:
+                        continue
+                    try:
+                        reason = await self._delete(group, topic, known, logs)
+                    except (OttlaError, TimeoutError) as error:
+                        self._log_failure(topic, error)
+                        reason = KeepReason.UNREADABLE
+                    if reason is not None:
+                        if reason not in (known.reason, KeepReason.NOT_CHECKED):
+                            log.info("a retry log without a group stays", topic=topic.name, reason=str(reason))
+                        known.postpone(reason)
+        finally:
+            logs.stop_senders()
+            del self._running[group]
+
+    async def _delete(self, group: str, topic: TopicImage, known: _KnownLog, logs: NodeLogs) -> KeepReason | None:
+        """Delete one log, or return why it stays. Raises OttlaError and TimeoutError."""
+        image = self._admin.image
+        if image.metadata_level < RETRY_LOG_DELETION_LEVEL:
+            return KeepReason.LOW_LEVEL
+        if image.restore.key and not image.restore.is_complete:
+            return KeepReason.RESTORING
+        # The log is read first, so that nothing is appended to one that stays, and members are refused only briefly.
+        reader = _RetryLogReader(logs, group, topic)
+        if reason := await reader.keep_reason(image):
+            return reason
+        if not reader.is_claimed and not (known.saw_group_end and _has_own_settings(image, topic)):
+            return KeepReason.NEVER_USED
+        shard = self._shard_without(group)
+        if shard is None:
+            return KeepReason.NOT_CHECKED
+        request = DeleteRetryLog(
+            name=topic.name,
+            topic_id=topic.topic_id,
+            node_id=self._node.incarnation.node_id,
+            broker_epoch=self._node.incarnation.broker_epoch,
+            offsets_partition=shard.partition.identity.partition,
+            leader_epoch=shard.leader_epoch,
+        )
+        with self._coordinators.refusing_members(group):
+            async with asyncio.timeout(CLOSE_S):
+                await reader.append_closing_claims()
+                if reason := await reader.keep_reason(await self._admin.latest_image()):
+                    return reason
+            await self._send_until_decided(request)
+        if topic.topic_id in self._admin.image.topics_by_id:
+            return KeepReason.NOT_CHECKED
+        log.info("retry log deleted: its group no longer exists", topic=topic.name)
+        return None
+
+    async def _send_until_decided(self, request: DeleteRetryLog) -> None:
+        """Return when the log is deleted, or no copy of the request can succeed any more."""
+        while _may_succeed(self._admin.image, request):
+            try:
+                await self._admin.change(THIS_BROKER, request, None)
+            except OttlaError as error:
+                self._node.lines.write(
+                    logging.INFO, "a retry log is not deleted yet", topic=request.name, reason=str(error)
+                )
+                await asyncio.sleep(RETRY_S)
+
+    def _log_failure(self, topic: TopicImage, error: Exception) -> None:
+        reason = str(error) or f"no answer within {CLOSE_S:g} s"
+        self._node.lines.write(logging.INFO, "a retry log cannot be checked now", topic=topic.name, reason=reason)
+
+
+class _RetryLogReader:
+    """Reads a retry log and its group's dead letters, before and after the closing claims."""
+
+    def __init__(self, logs: NodeLogs, group: str, topic: TopicImage) -> None:
+        self._logs = logs
+        self._group = group
+        self._topic = topic
+        self._partitions = {number: PartitionContents(topic.name) for number in topic.partitions}
+        self._dead_letters: dict[UUID, DeadLetterContents] = {}
+        """By the id of their topic, which may be recreated between two reads."""
+        self._closing_claims: dict[int, int] = {}
+
+    @property
+    def is_claimed(self) -> bool:
+        return any(contents.is_claimed for contents in self._partitions.values())
+
+    async def append_closing_claims(self) -> None:
+        sent = {}
+        for number, contents in self._partitions.items():
+            claim = NewRecord(None, None, contents.closing_claim(self._group), topic_id=str(self._topic.topic_id))
+            sent[number] = await self._logs.send(self._topic.name, number, claim)
+        self._closing_claims = {number: await offset for number, offset in sent.items()}
+
+    async def keep_reason(self, image: MetadataImage) -> KeepReason | None:
+        """Read the new records, and return why the log must stay, or None."""
+        # A redrive is appended to the retry log before its dead letter stops waiting. So one of the two reads sees it.
+        topic = image.topics_by_name.get(topic_names.dead_letters(self._group))
+        if topic is not None:
+            dead_letters = self._dead_letters.setdefault(topic.topic_id, DeadLetterContents())
+            await _read_on(self._logs, topic.name, 0, dead_letters)
+            if reason := dead_letters.keep_reason():
+                return reason
+        for number, contents in self._partitions.items():
+            await _read_on(self._logs, self._topic.name, number, contents)
+            if reason := contents.keep_reason(self._closing_claims.get(number)):
+                return reason
+        return None
+
+
+async def _read_on(
+    logs: NodeLogs, topic: str, partition: int, contents: PartitionContents | DeadLetterContents
+) -> None:
+    """Read up to the present end of a partition, or its first record that is not Ottla's. Raises OttlaError."""
+    start, end = await logs.offset_range(topic, partition)
+    yield_budget = YieldBudget()
+    contents.read_to = contents.read_to or start
+    while contents.read_to < end and (records := await logs.read(topic, partition, contents.read_to, READ_BYTES)):
+        for record in records:
+            await yield_budget.pause()
+            contents.read(record)
+        if isinstance(contents, PartitionContents) and contents.has_other_records:
+            return
+
+
+def _has_own_settings(image: MetadataImage, topic: TopicImage) -> bool:
+    """Return whether a topic has the settings with which Ottla creates retry logs."""
+    return CONFIGS.items() <= image.configs.get(topic_resource(topic.name), {}).items()
+
+
+def _may_succeed(image: MetadataImage, request: DeleteRetryLog) -> bool:
+    broker, partition = image.brokers.get(request.node_id), image.partition(OFFSETS_TOPIC, request.offsets_partition)
+    return (
+        request.topic_id in image.topics_by_id
+        and broker is not None
+        and broker.broker_epoch == request.broker_epoch
+        and partition is not None
+        and (partition.leader, partition.leader_epoch) == (request.node_id, request.leader_epoch)
+    )
