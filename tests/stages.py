@@ -24,6 +24,7 @@ NIGHTLY = {
     "kubernetes": r"integration/kubernetes/",
     "console": r"integration/console/",
     "endurance": r"integration/(day|endurance)/",
+    "churn": r"integration/churn/",
     "object-storage": r"integration/object_storage/",
     "upgrade": r"integration/upgrade/",
     "coordinator-kills": r"integration/test_coordinator_kills.py",
