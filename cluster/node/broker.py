@@ -469,7 +469,7 @@ class Broker:
         self.metadata.on_change.add(self.recently_fenced.metadata_changed)
         self.metadata.on_change.add(self.follower.metadata_changed)
         self.metadata.on_change.add(self.leader_liveness.metadata_changed)
-        self.metadata.on_change.add(self.publish.abandon_old_leaders)
+        self.metadata.on_change.add(self.publish.rounds.abandon_old_leaders)
         for service in self.coordinator_services:
             self.follower.on_roles.add(service.roles_changed)
             self.lease.on_end.add(service.lease_ended)

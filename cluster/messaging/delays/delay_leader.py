@@ -79,18 +79,13 @@ class DelayLeader:
             version = formats.DELAYED_RECORD.version_at(self._metadata.image.metadata_level)
             stores = [_store_request(where, request, delay, version) for delay in request.delays]
         except OttlaError as error:
-            return CommittedBatches([], Refusal.of(error))
+            return CommittedBatches.of([Refusal.of(error)] * max(1, len(request.delays)))
         try:
             async with asyncio.timeout(request.timeout_ms / 1000):
                 refusals = await call_all(shard, stores)
         except TimeoutError:
             return retriable_refusal(f"the replicas of {shard.partition.name} have not confirmed in time")
-        offsets: list[int] = []
-        for refusal in refusals:
-            if refusal is not None:
-                return CommittedBatches(offsets, Refusal.of(refusal))
-            offsets.append(-1)
-        return CommittedBatches(offsets)
+        return CommittedBatches.of(-1 if refusal is None else Refusal.of(refusal) for refusal in refusals)
 
     def _require_room(self) -> None:
         waiting = sum(len(shard.machine.waiting) for shard in self.runtime.shards())

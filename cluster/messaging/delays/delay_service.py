@@ -12,16 +12,17 @@ from ottla.cluster.messaging.delays.due_time import DueTime
 from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
 from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext
 from ottla.cluster.messaging.delays.records import DelayTarget
-from ottla.cluster.messaging.delays.reused_ids import ReusedId, ReusedIds
-from ottla.cluster.messaging.publishing.publish_service import DEADLINE_FRACTION, PublishService
+from ottla.cluster.messaging.delays.reused_ids import ReusedIds
+from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import (
     ATTEMPT_S,
+    LEADER_SHARE,
     CommittedBatches,
     Outcome,
     PublishOrder,
     retriable_refusal,
 )
-from ottla.cluster.peers.network import PeerGoneError, TrafficClass
+from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
@@ -61,6 +62,12 @@ class DelayedRequest(NamedTuple):
     due: DueTime
 
 
+def _leader_in(image: MetadataImage, where: DelayTarget) -> int | None:
+    """Return the node that stores a partition's delayed records, or None if the internal topic does not exist."""
+    topic = image.topics_by_name.get(DELAYS_TOPIC)
+    return None if topic is None else topic.partitions[partition_for(str(where), len(topic.partitions))].leader
+
+
 class _DelayLeaderLocator:
     """The node that stores the delayed records of a partition, as an `RpcTarget`. The internal topic must exist."""
 
@@ -69,8 +76,9 @@ class _DelayLeaderLocator:
 
     async def find(self, request: DelayedBatches) -> int:
         """Return the leader of the internal topic's partition, or -1 if there is none."""
-        partitions = self._admin.image.topics_by_name[DELAYS_TOPIC].partitions
-        return partitions[partition_for(str(DelayTarget(request.topic, request.partition)), len(partitions))].leader
+        leader = _leader_in(self._admin.image, DelayTarget(request.topic, request.partition))
+        assert leader is not None
+        return leader
 
     def describe(self, request: DelayedBatches) -> str:
         """Name the target in a message."""
@@ -150,34 +158,49 @@ class DelayService:
         """Begin to store records, as in `PublishService.submit`. Their offset is -1."""
         return self._rounds.submit(_DelayLog(self, where), request, len(request.batch), max_wait_s, order)
 
-    async def send(self, where: DelayTarget, requests: Sequence[DelayedRequest], timeout_s: float) -> CommittedBatches:
-        """Send the requests once, to the leader known here. Raises UnknownTopicError."""
+    async def send(
+        self, where: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int], timeout_s: float
+    ) -> CommittedBatches:
+        """Send the requests once, as `Destination.attempt` does. Raises PeerGoneError, UnknownTopicError."""
         topic = self._admin.image.topics_by_name.get(where.topic)
         if topic is None:
             raise UnknownTopicError(f"there is no topic {where.topic!r} any more")
         if DELAYS_TOPIC not in self._admin.image.topics_by_name:
             self._topic_needed.set()
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
+        refusals = await self._refuse_reused_ids(where, requests, orders)
+        batches = [
+            DelayedBatch(batch, count, due.wall_ms, due.delay_ms)
+            for (batch, count, due), refusal in zip(requests, refusals, strict=True)
+            if refusal is None
+        ]
+        results: list[int | Refusal] = []
+        if batches:
+            wait_ms = int(LEADER_SHARE * timeout_s * 1000)
+            sent = DelayedBatches(where.topic, topic.topic_id, where.partition, wait_ms, batches)
+            results += (await self._leaders.call_target_once(sent, timeout_s)).results
+        for index, refusal in enumerate(refusals):
+            if refusal is not None and index <= len(results):
+                results.insert(index, refusal)
+        return CommittedBatches.of(results)
+
+    async def _refuse_reused_ids(
+        self, where: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int]
+    ) -> list[Refusal | None]:
+        """Return a refusal for each request whose id is in use or that follows such a one in its order, else None."""
+        batches = [request.batch for request in requests]
         try:
-            reused = await self._reused_ids.find(
-                where, [request.batch for request in requests], ID_CHECK_SHARE * ATTEMPT_S
-            )
+            reasons = (await self._reused_ids.find(where, batches, ID_CHECK_SHARE * ATTEMPT_S)).reasons
         except OttlaError:
             # Delayed records do not need their topic's leader yet. If their id is in use, they get another when due.
-            reused = ReusedId()
-        batches = [
-            DelayedBatch(batch, count, due.wall_ms, due.delay_ms) for batch, count, due in requests[: reused.index]
-        ]
-        sent = DelayedBatches(
-            where.topic, topic.topic_id, where.partition, int(DEADLINE_FRACTION * timeout_s * 1000), batches
-        )
-        try:
-            stored = await self._leaders.call_target_once(sent, timeout_s)
-        except PeerGoneError as error:
-            return retriable_refusal(str(error))
-        if stored.refusal is None and reused.index is not None:
-            return CommittedBatches(stored.offsets, Refusal.of(InvalidRecordError(reused.reason)))
-        return stored
+            reasons = {}
+        refusals: list[Refusal | None] = []
+        by_order: dict[int, Refusal] = {}
+        for index, order in enumerate(orders):
+            if index in reasons:
+                by_order.setdefault(order, Refusal.of(InvalidRecordError(reasons[index])))
+            refusals.append(by_order.get(order))
+        return refusals
 
 
 class _DelayLog(NamedTuple):
@@ -194,5 +217,10 @@ class _DelayLog(NamedTuple):
     def stops_at_refusal(self) -> bool:
         return False
 
-    async def attempt(self, requests: Sequence[DelayedRequest], timeout_s: float) -> CommittedBatches:
-        return await self.service.send(self.where, requests, timeout_s)
+    def leader_in(self, image: MetadataImage) -> int | None:
+        return _leader_in(image, self.where)
+
+    async def attempt(
+        self, requests: Sequence[DelayedRequest], orders: Sequence[int], timeout_s: float
+    ) -> CommittedBatches:
+        return await self.service.send(self.where, requests, orders, timeout_s)

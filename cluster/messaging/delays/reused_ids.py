@@ -30,6 +30,13 @@ class ReusedId(msgspec.Struct, frozen=True, array_like=True):
     index: int | None = None
     """None if there is no such batch."""
     reason: str = ""
+    later: list[tuple[int, str]] = []
+    """The same for further batches. Release 0.1.0 reports only the first."""
+
+    @property
+    def reasons(self) -> dict[int, str]:
+        """The reasons for all such batches, by their indexes."""
+        return {} if self.index is None else {self.index: self.reason, **dict(self.later)}
 
 
 FIND_REUSED_ID: RpcMethod[FindReusedId, ReusedId] = RpcMethod(
@@ -52,6 +59,7 @@ class ReusedIds:
     async def handle_rpc(self, query: FindReusedId) -> ReusedId:
         """Answer a query. Raises OttlaError if this node does not have the partition."""
         yield_budget = YieldBudget()
+        reused: list[tuple[int, str]] = []
         for index, batch in enumerate(query.batches):
             partition = self._partitions.serve(query.topic, query.partition)
             try:
@@ -59,6 +67,6 @@ class ReusedIds:
                 if duplicate is not None:
                     await check_repeat(partition, duplicate.first_offset, batch)
             except InvalidRecordError as error:
-                return ReusedId(index, str(error))
+                reused.append((index, str(error)))
             await yield_budget.pause()
-        return ReusedId()
+        return ReusedId(*reused[0], reused[1:]) if reused else ReusedId()

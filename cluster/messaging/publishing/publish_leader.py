@@ -9,6 +9,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain, repeat
 from time import perf_counter_ns
 from typing import NamedTuple
 
@@ -51,6 +52,9 @@ class PublishBatches(msgspec.Struct, frozen=True, array_like=True):
     batches: Sequence[bytes]
     transactional_id: str | None = None
     topic_id: str = ""
+    orders: Sequence[int] = ()
+    """A number for each batch. A permanent refusal also applies to the later batches with the same number. Release
+    0.1.0 sends none, and expects that nothing is appended after a refusal."""
 
 
 PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
@@ -86,7 +90,7 @@ class PublishLeader:
         self._commit_s = 0.0
 
     async def handle_rpc(self, sent: PublishBatches) -> CommittedBatches:
-        """Append the batches up to the first that is refused, and wait for their commit."""
+        """Append the batches that are not refused, and wait for their commit."""
         received_ns, size = perf_counter_ns(), sum(map(len, sent.batches))
         if sent.transactional_id is None and 0 < size <= FULL_ROUND_BYTES:
             loop = asyncio.get_running_loop()
@@ -187,26 +191,30 @@ class PublishLeader:
         results = await self._append_in_turn(sent)
         await self._produce.wait_for_replicas(results, sent.timeout_ms / 1000, self._produce.traffic)
         self._produce.slow_requests.note_answered("Publish", sent.caller, results, received_ns, perf_counter_ns())
-        offsets: list[int] = []
-        for result in results:
-            if result.error is not None:
-                return CommittedBatches(offsets, Refusal.of(result.error))
-            offsets.append(result.base_offset)
-        return CommittedBatches(offsets)
+        return CommittedBatches.of(
+            result.base_offset if result.error is None else Refusal.of(result.error) for result in results
+        )
 
     async def _append_in_turn(self, sent: PublishBatches) -> list[Produced]:
-        """Append the batches one by one and stop at the first refusal: that batch is retried and must come first."""
+        """Append the batches one by one. Stop at a retriable refusal: that batch is sent again and must come first."""
         results: list[Produced] = []
+        refused: dict[int, Produced] = {}
         yield_budget, transaction = YieldBudget(), None
         if sent.transactional_id is not None:
             transaction = self._transactions.publish_transaction(sent.transactional_id)
-        for batch in sent.batches:
+        for batch, order in zip(sent.batches, chain(sent.orders, repeat(0)), strict=False):
+            if order in refused:
+                results.append(refused[order])
+                continue
             results.append(result := await self._append(sent, batch, transaction))
             if result.duplicate:
                 repeated = PartitionBatches(sent.topic, sent.partition, batch)
                 result.error = await self._difference(sent.caller, repeated, result.base_offset)
             if result.error is not None:
-                break
+                if result.error.retriable:
+                    break
+                refused[order] = Produced(sent.topic, sent.partition)
+                refused[order].error = result.error
             await yield_budget.pause()
         return results
 

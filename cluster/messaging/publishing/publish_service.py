@@ -11,15 +11,13 @@ from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.publish_leader import PUBLISH, PublishBatches, PublishLeader
 from ottla.cluster.messaging.publishing.rounds import (
+    LEADER_SHARE,
     CommittedBatches,
-    Destination,
     Outcome,
     PublishNotConfirmedError,
     PublishOrder,
     PublishRounds,
-    retriable_refusal,
 )
-from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
@@ -33,9 +31,6 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.records.buffer import Buffer
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
-
-DEADLINE_FRACTION = 0.9
-"""The leader's share of an attempt's timeout, so that it can still report what it waits for."""
 
 
 class Published(NamedTuple):
@@ -157,23 +152,12 @@ class PublishService:
             _PartitionLeader(self, caller, topic, partition, topic_id=topic_id), batch, len(batch), max_wait_s, order
         )
 
-    def abandon_old_leaders(self, old: MetadataImage, new: MetadataImage) -> None:
-        """Send again to partitions whose leader has changed. One that hangs would hold them until the timeout."""
-
-        def has_new_leader(destination: Destination) -> bool:
-            if not isinstance(destination, _PartitionLeader):
-                return False
-            before, after = (image.partition(destination.topic, destination.partition) for image in (old, new))
-            return before is not None and after is not None and before.leader != after.leader
-
-        self.rounds.abandon_attempts(has_new_leader)
-
     async def send(self, sent: PublishBatches, timeout_s: float) -> CommittedBatches:
-        """Send the batches once, to the leader known here. Raises UnknownTopicError, PeerRequestTooLargeError."""
-        try:
-            return await self._leaders.call_target_once(sent, timeout_s)
-        except PeerGoneError as error:
-            return retriable_refusal(str(error))
+        """Send the batches once, to the leader known here.
+
+        Raises PeerGoneError, UnknownTopicError, PeerRequestTooLargeError.
+        """
+        return await self._leaders.call_target_once(sent, timeout_s)
 
 
 class _PartitionLeader(NamedTuple):
@@ -194,9 +178,13 @@ class _PartitionLeader(NamedTuple):
     def stops_at_refusal(self) -> bool:
         return True
 
-    async def attempt(self, batches: Sequence[bytes], timeout_s: float) -> CommittedBatches:
-        timeout_ms = int(DEADLINE_FRACTION * timeout_s * 1000)
+    def leader_in(self, image: MetadataImage) -> int | None:
+        registration = image.partition(self.topic, self.partition)
+        return None if registration is None else registration.leader
+
+    async def attempt(self, batches: Sequence[bytes], orders: Sequence[int], timeout_s: float) -> CommittedBatches:
+        wait_ms = int(LEADER_SHARE * timeout_s * 1000)
         sent = PublishBatches(
-            self.caller, self.topic, self.partition, timeout_ms, batches, self.transactional_id, self.topic_id
+            self.caller, self.topic, self.partition, wait_ms, batches, self.transactional_id, self.topic_id, orders
         )
         return await self.service.send(sent, timeout_s)

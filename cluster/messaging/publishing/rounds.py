@@ -3,27 +3,35 @@
 Each destination has one round in progress, and the next one has everything that has arrived meanwhile. So a batch that
 comes alone never waits, many callers share one message and one write, nothing overtakes a batch that must be retried,
 and a partition that cannot commit delays no other. The rounds for one leader share a frame (`request_stream`).
+
+The leader answers for each batch. A permanent refusal stops only the later batches of the same `PublishOrder`.
 """
 
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import Any, Protocol
+from typing import Any, Protocol, Self, cast
 
 import msgspec
 
+from ottla.cluster.peers.network import PeerGoneError
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
+from ottla.kraft.metadata.image import MetadataImage
 
 log = get_logger("publishing")
 
 MAX_WAIT_S = 30.0
 ATTEMPT_S = 1.0
-"""The timeout of one attempt: a leader that does not answer may have been replaced."""
+"""The timeout of an attempt while commits are fast: the request or its answer may have been lost."""
+MAX_ATTEMPT_S, MAX_ATTEMPT_AFTER_SILENCE_S = 10.0, 2.0
+"""The limits of the timeout. Only a leader that has answered the previous attempt gets much time."""
+LEADER_SHARE = 0.5
+"""The part of an attempt's timeout for which the leader waits for the commit, so that its answer arrives in time."""
 SLOWEST_BYTES_S = 4 << 20
 """The slowest network between nodes, in bytes per second, for which the timeout of large batches suffices."""
 RETRY_S = 0.02
@@ -55,6 +63,27 @@ class CommittedBatches(msgspec.Struct, frozen=True, array_like=True):
 
     offsets: list[int]
     refusal: Refusal | None = None
+    later: list[int | Refusal] = []
+    """The results of the batches after a permanent refusal. Release 0.1.0 neither sends nor reads them."""
+
+    @classmethod
+    def of(cls, results: Iterable[int | Refusal]) -> Self:
+        """Return the answer with these results, up to the first retriable refusal: the rest is sent again."""
+        offsets: list[int] = []
+        rest: list[int | Refusal] = []
+        for result in results:
+            if isinstance(result, int) and not rest:
+                offsets.append(result)
+                continue
+            rest.append(result)
+            if isinstance(result, Refusal) and result.retriable:
+                break
+        return cls(offsets, cast("Refusal", rest[0]), rest[1:]) if rest else cls(offsets)
+
+    @property
+    def results(self) -> Sequence[int | Refusal]:
+        """The offset or the refusal of each batch that has one, in the order of the request."""
+        return self.offsets if self.refusal is None else [*self.offsets, self.refusal, *self.later]
 
 
 def retriable_refusal(reason: str) -> CommittedBatches:
@@ -71,10 +100,16 @@ class Destination(Protocol):
 
     @property
     def stops_at_refusal(self) -> bool:
-        """Whether the batches after a refused one are certainly not stored."""
+        """Whether batches that have no result after a permanent refusal are certainly not stored."""
 
-    async def attempt(self, batches: Sequence[Any], timeout_s: float, /) -> CommittedBatches:
-        """Send batches once, to the current leader."""
+    def leader_in(self, image: MetadataImage, /) -> int | None:
+        """Return the node that takes the batches: -1 if there is none, and None if the partition does not exist."""
+
+    async def attempt(self, batches: Sequence[Any], orders: Sequence[int], timeout_s: float, /) -> CommittedBatches:
+        """Send batches once, to the current leader. Raises PeerGoneError if it does not answer.
+
+        `orders` has a number for each batch. Batches with the same number have the same `PublishOrder`.
+        """
 
 
 class PublishOrder:
@@ -122,41 +157,62 @@ class _Queue:
         self.attempt: asyncio.Timeout | None = None
         self.reason = "no answer in time"
         """Why the last attempt has failed."""
+        self.timeout_s = ATTEMPT_S
+        """For the next attempt, without the time that its bytes take."""
         self._max_batches = ROUND_BATCHES
+        self._is_round_full = False
+        self._min_time_left_s = 0.0
 
-    def begin_round(self) -> int:
+    def begin_round(self, now_s: float) -> int:
         """Move the next batches to `sending`, which stays empty if none is wanted any more. Returns their size."""
         waiting, size = self.waiting, 0
         while waiting and len(self.sending) < self._max_batches and (not size or size + waiting[0].size <= ROUND_BYTES):
             pending = waiting.popleft()
             if pending.order is not None and pending.order.error is not None:
                 pending.fail(pending.order.error)
+            elif self._min_time_left_s and pending.deadline_s - now_s < self._min_time_left_s:
+                pending.fail(self.unknown_outcome("gets more requests than it can commit in time"))
             elif pending.is_wanted:
                 self.sending.append(pending)
                 size += pending.size
+        self._is_round_full = bool(waiting)
         return size
 
-    def end_round(self, committed: CommittedBatches) -> None:
-        """Pass the outcomes on, and put the other batches back."""
+    def order_numbers(self) -> list[int]:
+        """Return the `orders` for `Destination.attempt`."""
+        numbers: dict[object, int] = {}
+        return [numbers.setdefault(pending.order or pending, len(numbers)) for pending in self.sending]
+
+    def end_round(self, committed: CommittedBatches, took_s: float, is_answered: bool) -> bool:
+        """Pass the outcomes on, and put the other batches back. Returns whether the attempt must be retried."""
         sent, self.sending = self.sending, []
-        for pending, offset in zip(sent, committed.offsets, strict=False):
-            if not pending.outcome.done():
-                pending.outcome.set_result(offset)
-        rest, refusal = sent[len(committed.offsets) :], committed.refusal
-        if refusal is None:
-            self._max_batches = min(2 * self._max_batches, ROUND_BATCHES)
-        elif refusal.retriable:
-            self.reason = refusal.message
-        elif rest:
-            refused = rest.pop(0)
-            # The refusal would say that nothing was stored.
-            reason = f"has not confirmed an attempt and has refused the next ({refusal.message})"
-            refused.fail(self.unknown_outcome(reason) if refused.is_in_doubt else refusal.to_error())
-            # Otherwise each of many invalid batches would make all later ones travel again.
-            self._max_batches = max(1, len(sent) // 2)
+        finished, must_retry = 0, False
+        for pending, result in zip(sent, committed.results, strict=False):
+            if isinstance(result, int):
+                if not pending.outcome.done():
+                    pending.outcome.set_result(result)
+            elif result.retriable:
+                self.reason, must_retry = result.message, True
+                break
+            else:
+                # The refusal would say that nothing was stored.
+                reason = f"has not confirmed an attempt and has refused the next ({result.message})"
+                pending.fail(self.unknown_outcome(reason) if pending.is_in_doubt else result.to_error())
+            finished += 1
+        rest = sent[finished:]
+        if not must_retry:
+            # A leader of release 0.1.0 stops at a refusal. Each of many invalid batches would make all later ones
+            # travel again.
+            self._max_batches = max(1, len(sent) // 2) if rest else min(2 * self._max_batches, ROUND_BATCHES)
         for pending in rest:
-            pending.is_in_doubt |= refusal is None or refusal.retriable or not self.destination.stops_at_refusal
+            pending.is_in_doubt |= must_retry or committed.refusal is None or not self.destination.stops_at_refusal
         self.waiting.extendleft(reversed(rest))
+        # The next round may take twice as long as this one.
+        limit_s = MAX_ATTEMPT_S if is_answered else MAX_ATTEMPT_AFTER_SILENCE_S
+        self.timeout_s = min(max(ATTEMPT_S, 2 * took_s / LEADER_SHARE), limit_s)
+        # In a backlog, the oldest batches have almost no time left. If they filled the rounds, all would time out.
+        self._min_time_left_s = 2 * took_s if self._is_round_full and not must_retry else 0.0
+        return must_retry
 
     def unknown_outcome(self, reason: str) -> PublishNotConfirmedError:
         return PublishNotConfirmedError(
@@ -203,26 +259,36 @@ class PublishRounds:
             self._set_timer(pending.deadline_s)
         return pending.outcome
 
-    def abandon_attempts(self, is_affected: Callable[[Destination], bool]) -> None:
-        """Stop waiting for the answers of replaced leaders, and send again."""
+    def abandon_old_leaders(self, old: MetadataImage, new: MetadataImage) -> None:
+        """Send again to destinations whose leader has changed. One that hangs would hold them until the timeout."""
         for destination, queue in self._queues.items():
-            if queue.attempt is not None and not queue.attempt.expired() and is_affected(destination):
-                queue.attempt.reschedule(0)
+            if queue.attempt is not None and not queue.attempt.expired():
+                before, after = destination.leader_in(old), destination.leader_in(new)
+                if before is not None and after is not None and before != after:
+                    queue.attempt.reschedule(0)
 
     async def _send_all(self, queue: _Queue) -> None:
-        while size := queue.begin_round():
-            committed = await self._attempt(queue, ATTEMPT_S + size / SLOWEST_BYTES_S)
-            queue.end_round(committed)
+        loop = asyncio.get_running_loop()
+        while size := queue.begin_round(began_s := loop.time()):
+            try:
+                committed, is_answered = await self._attempt(queue, queue.timeout_s + size / SLOWEST_BYTES_S), True
+            except PeerGoneError as error:
+                committed, is_answered = retriable_refusal(str(error)), False
+            must_retry = queue.end_round(committed, loop.time() - began_s, is_answered)
             if committed.refusal is not None:
-                await asyncio.sleep(RETRY_S if committed.refusal.retriable else 0)
+                await asyncio.sleep(RETRY_S if must_retry else 0)
         del self._queues[queue.destination]
 
     async def _attempt(self, queue: _Queue, timeout_s: float) -> CommittedBatches:
+        """Send a round. Raises PeerGoneError if the leader does not answer, or is replaced first."""
+        batches = [pending.batch for pending in queue.sending]
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(None) as queue.attempt:
-                    return await queue.destination.attempt([pending.batch for pending in queue.sending], timeout_s)
-            return retriable_refusal("its leader has changed")
+                    return await queue.destination.attempt(batches, queue.order_numbers(), timeout_s)
+            raise PeerGoneError("its leader has changed")
+        except PeerGoneError:
+            raise
         except OttlaError as error:
             return CommittedBatches([], Refusal.of(error))
         except Exception as error:

@@ -82,6 +82,25 @@ async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
     assert values_of(partition.log) == [b"one"]
 
 
+@pytest.mark.parametrize(
+    ("orders", "stored"),
+    [
+        pytest.param((0, 1, 2, 1, 0), [b"a", b"b", b"d"], id="two streams and a call"),
+        pytest.param((), [b"a"], id="from release 0.1.0"),
+    ],
+)
+async def test_a_refusal_stops_only_the_batches_of_its_order(orders: tuple[int, ...], stored: list[bytes]) -> None:
+    partition = leading()
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    partition.on_append.add(lambda: flush(partition))
+    first, *later = sent("a", "b", "c", "d").batches
+    reused = batch(b"other", producer_id=id_of("a"), base_sequence=0)
+    committed = await leader.handle_rpc(replace(sent(), batches=[first, reused, *later], orders=orders))
+    refusal = committed.refusal
+    assert committed.results == ([0, refusal, 1, refusal, 2] if orders else [0, *[refusal] * 4])
+    assert values_of(partition.log) == stored
+
+
 async def test_a_producer_cannot_take_the_request_id_of_somebody_else() -> None:
     partition = leading()
     service = ProduceService(Served(lambda *_: partition), SetClock())

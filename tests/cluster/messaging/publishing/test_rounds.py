@@ -6,6 +6,10 @@ from collections.abc import Awaitable, Callable, Sequence
 import pytest
 
 from ottla.cluster.messaging.publishing.rounds import (
+    ATTEMPT_S,
+    LEADER_SHARE,
+    MAX_ATTEMPT_AFTER_SILENCE_S,
+    ROUND_BATCHES,
     CommittedBatches,
     Outcome,
     PublishNotConfirmedError,
@@ -13,11 +17,14 @@ from ottla.cluster.messaging.publishing.rounds import (
     PublishRounds,
     retriable_refusal,
 )
+from ottla.cluster.peers.network import PeerGoneError
 from ottla.kraft.metadata.errors import Refusal
+from ottla.kraft.metadata.image import MetadataImage
 from ottla.lab.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
 
 COMMIT_S = 0.005
+OLD_IMAGE, NEW_IMAGE = MetadataImage(), MetadataImage()
 
 
 class Leader:
@@ -30,24 +37,35 @@ class Leader:
         self.attempts: list[list[str]] = []
         self.log: list[str] = []
         self.failures = 0
-        self.hangs = False
+        self.hangs = self.is_replaced = self.is_release_0_1 = False
+        self.commit_s = COMMIT_S
 
     def submit(self, batch: str, max_wait_s: float = 30, order: PublishOrder | None = None) -> Outcome:
         return self._rounds.submit(self, batch, 1, max_wait_s, order)
 
-    async def attempt(self, batches: Sequence[str], timeout_s: float) -> CommittedBatches:
+    def leader_in(self, image: MetadataImage) -> int:
+        return int(self.is_replaced and image is NEW_IMAGE)
+
+    async def attempt(self, batches: Sequence[str], orders: Sequence[int], timeout_s: float) -> CommittedBatches:
         self.attempts.append(list(batches))
-        await asyncio.sleep(timeout_s if self.hangs else COMMIT_S)
-        if self.hangs or self.failures:
+        if self.hangs:
+            await asyncio.sleep(timeout_s)
+            raise PeerGoneError("no answer")
+        await asyncio.sleep(min(self.commit_s, LEADER_SHARE * timeout_s))
+        if self.failures or self.commit_s > LEADER_SHARE * timeout_s:
             self.failures = max(0, self.failures - 1)
             return retriable_refusal("no replicas")
-        offsets: list[int] = []
-        for batch in batches:
+        results: list[int | Refusal] = []
+        refused: dict[int, Refusal] = {}
+        for batch, order in zip(batches, orders, strict=True):
             if batch.startswith("!"):
-                return CommittedBatches(offsets, Refusal.of(BatchTooLargeError(batch)))
-            offsets.append(len(self.log))
-            self.log.append(batch)
-        return CommittedBatches(offsets)
+                refused.setdefault(order, Refusal.of(BatchTooLargeError(batch)))
+            results.append(refused.get(order, len(self.log)))
+            if order not in refused:
+                self.log.append(batch)
+            elif self.is_release_0_1:
+                break
+        return CommittedBatches.of(results)
 
 
 def with_rounds(test: Callable[[PublishRounds], Awaitable[None]]) -> Callable[[], None]:
@@ -88,6 +106,7 @@ async def test_an_invalid_or_cancelled_batch_affects_only_its_own_sender(rounds:
     results = await asyncio.gather(*outcomes, leader.submit("b"))
     assert [result if isinstance(result, int) else str(result) for result in results] == [0, 1, "!s", "!", "!s", 2]
     assert leader.log == ["s1", "a", "b"]
+    assert len(leader.attempts) == 1
 
 
 @with_rounds
@@ -101,10 +120,35 @@ async def test_an_order_has_no_gap_where_nobody_waits_for_a_batch(rounds: Publis
 
 
 @with_rounds
-async def test_many_invalid_batches_are_not_sent_again_and_again(rounds: PublishRounds) -> None:
+async def test_an_old_leader_gets_the_batches_after_a_refusal_again_but_not_many_times(rounds: PublishRounds) -> None:
     leader = Leader(rounds)
-    await asyncio.gather(*(leader.submit("!") for _ in range(400)))
-    assert sum(map(len, leader.attempts)) < 3 * 400
+    leader.is_release_0_1 = True
+    results = await asyncio.gather(*(leader.submit(batch) for batch in "!a" * 200))
+    assert [result if isinstance(result, int) else str(result) for result in results[-4:]] == ["!", 198, "!", 199]
+    assert sum(map(len, leader.attempts)) < 4 * 400
+
+
+@with_rounds
+async def test_the_timeout_follows_slow_commits_but_not_a_silent_leader(rounds: PublishRounds) -> None:
+    leader = Leader(rounds)
+    leader.commit_s = 3 * ATTEMPT_S
+    assert await leader.submit("a") == 0
+    leader.attempts.clear()
+    leader.hangs = True
+    await leader.submit("b", max_wait_s=20)
+    assert len(leader.attempts) >= 20 / MAX_ATTEMPT_AFTER_SILENCE_S
+
+
+@with_rounds
+async def test_a_destination_that_gets_too_much_still_confirms_full_rounds(rounds: PublishRounds) -> None:
+    leader, outcomes = Leader(rounds), list[Outcome]()
+    leader.commit_s = 0.2
+    for _ in range(100):
+        outcomes += [leader.submit("a", max_wait_s=1) for _ in range(ROUND_BATCHES // 2)]
+        await asyncio.sleep(leader.commit_s / 4)
+    results = await asyncio.gather(*outcomes)
+    assert sum(isinstance(result, int) for result in results) == len(leader.log) >= 25 * ROUND_BATCHES
+    assert "more requests than it can commit" in "".join({str(result) for result in results})
 
 
 @with_rounds
@@ -134,7 +178,8 @@ async def test_a_hanging_leader_delays_no_other_and_each_batch_has_its_own_deadl
     assert await seconds_of(hurried) == pytest.approx(0.3 - COMMIT_S)
     assert isinstance(hurried.result(), PublishNotConfirmedError)
     hanging.hangs = False
-    rounds.abandon_attempts(lambda destination: destination is hanging)
+    hanging.is_replaced = True
+    rounds.abandon_old_leaders(OLD_IMAGE, NEW_IMAGE)
     assert await seconds_of(patient) < 0.05
     assert hanging.log == ["a"]
 
