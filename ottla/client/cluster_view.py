@@ -3,6 +3,7 @@
 import asyncio
 import os
 import re
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
@@ -21,6 +22,7 @@ from ottla.client.errors import (
     is_refusal,
     plain_reason,
 )
+from ottla.client.pushback import Pushbacks, pushback_s
 from ottla.client.security.client_config import BootstrapOrConfig, ClientConfig, default_config
 from ottla.client.security.tls_diagnosis import grpc_tls_problem
 from ottla.errors import ErrorCode
@@ -31,6 +33,7 @@ MAX_TOPICS_PER_REQUEST = 5000
 """Half of a node's limit for one request."""
 ATTEMPT_TIMEOUT_S = 1.0
 RETRY_PAUSE_S = 0.03
+TIMER_RESOLUTION_S = 0.001
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9090,127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093"
 """The default port of a node, then the ports of `ottla local up` and the compose file."""
@@ -98,6 +101,7 @@ class ClusterView:
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._metadata_offset = -1
         self._failed_at: dict[str, float] = {}
+        self._pushbacks = Pushbacks()
         self._refreshing: asyncio.Future[None] | None = None
         self._closed = False
 
@@ -199,7 +203,7 @@ class ClusterView:
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
             return await attempt(admin_pb2_grpc.AdminServiceStub(channel), call_timeout_s(timeout_s))
 
-        return await self._first_response(on_channel, node_id)
+        return await self._first_response(on_channel, node_id, timeout_s)
 
     async def ask_log(
         self,
@@ -213,7 +217,7 @@ class ClusterView:
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
             return await attempt(log_pb2_grpc.LogServiceStub(channel), call_timeout_s(timeout_s))
 
-        return await self._first_response(on_channel, node_id)
+        return await self._first_response(on_channel, node_id, timeout_s)
 
     async def ask_groups(
         self,
@@ -227,7 +231,7 @@ class ClusterView:
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
             return await attempt(groups_pb2_grpc.GroupServiceStub(channel), call_timeout_s(timeout_s))
 
-        return await self._first_response(on_channel, node_id)
+        return await self._first_response(on_channel, node_id, timeout_s)
 
     async def ask_messaging(
         self,
@@ -240,7 +244,7 @@ class ClusterView:
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
             return await attempt(messaging_pb2_grpc.MessagingServiceStub(channel), call_timeout_s(timeout_s))
 
-        return await self._first_response(on_channel, None)
+        return await self._first_response(on_channel, None, timeout_s)
 
     async def topic_names(self) -> list[str]:
         """Return all topic names except internal ones. Raises NoBrokerError."""
@@ -248,24 +252,38 @@ class ClusterView:
         reply = await self.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
         return sorted(topic.name for topic in reply.topics if not topic.internal)
 
+    async def call_node(self, address: str, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]]) -> Reply:
+        """Make a unary call, after the delay that the node has asked for if it is overloaded."""
+        loop = asyncio.get_running_loop()
+        while wait_s := self._pushbacks.wait_s(address, loop.time()):  # noqa: ASYNC110 - other calls extend the delay
+            await asyncio.sleep(max(wait_s, TIMER_RESOLUTION_S))
+        try:
+            return await attempt(self.channel(address))
+        except grpc.aio.AioRpcError as error:
+            self._pushbacks.note_failure(address, error, loop.time())
+            raise
+
     async def _first_response(
-        self, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], node_id: int | None
+        self, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], node_id: int | None, timeout_s: float
     ) -> Reply:
         """Return the first useful response. After a status in `UNREACHABLE`, the next node is tried; other
         errors are raised as grpc.aio.AioRpcError. Raises NoBrokerError if no node gives a useful response, TlsError
         instead if TLS has kept the client from ever getting one, and AuthenticationError.
 
-        The response of a disconnected node (`stale`) is used only if no other node responds.
+        The response of a disconnected node (`stale`) is used only if no other node responds. An overloaded node is
+        asked again after the others, if its delay ends within `timeout_s`.
         """
         stale: Reply | None = None
-        refusals: list[str] = []
+        refusals: dict[str, str] = {}
         silent: dict[str, list[str]] = {}
         suspects: list[str] = []
-        addresses = [self.address_of(node_id)] if node_id is not None else self._addresses_by_last_failure()
         loop = asyncio.get_running_loop()
-        for address in addresses:
+        deadline_s = loop.time() + timeout_s
+        addresses = deque([self.address_of(node_id)] if node_id is not None else self._best_addresses(loop.time()))
+        while addresses:
+            address = addresses.popleft()
             try:
-                reply = await attempt(self.channel(address))
+                reply = await self.call_node(address, attempt)
                 self.has_reached_node = True
                 if not getattr(reply, "stale", False):
                     return reply
@@ -277,9 +295,11 @@ class ClusterView:
                 if error.code() not in UNREACHABLE:
                     raise
                 self._failed_at[address] = loop.time()
+                if pushback_s(error) and self._pushbacks.wait_s(address, loop.time()) < deadline_s - loop.time():
+                    addresses.append(address)
                 if is_refusal(error):
                     self.has_reached_node = True
-                    refusals.append(f"{address} says: {error.details()}")
+                    refusals[address] = f"{address} says: {error.details()}"
                 else:
                     silent.setdefault(plain_reason(error), []).append(address)
                     if MAYBE_TLS.search(error.details() or ""):
@@ -288,7 +308,7 @@ class ClusterView:
             return stale
         if not self.has_reached_node and self.uses_network:
             await self._check_tls(suspects)
-        raise _no_broker(refusals, silent)
+        raise _no_broker(list(refusals.values()), silent)
 
     async def _check_tls(self, addresses: Sequence[str]) -> None:
         """Raise TlsError if the client's TLS settings do not fit one of these nodes.
@@ -307,8 +327,12 @@ class ClusterView:
         for channel in self._channels.values():
             await channel.close()
 
-    def _addresses_by_last_failure(self) -> list[str]:
-        return sorted(self.known_addresses, key=lambda address: self._failed_at.get(address, 0.0))
+    def _best_addresses(self, now_s: float) -> list[str]:
+        """Return all addresses, with recently failed nodes after the others, and overloaded ones last."""
+        return sorted(
+            self.known_addresses,
+            key=lambda address: (self._pushbacks.wait_s(address, now_s), self._failed_at.get(address, 0.0)),
+        )
 
     def _apply_metadata(self, response: pb.GetMetadataResponse) -> None:
         for broker in response.brokers:

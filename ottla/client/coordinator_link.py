@@ -114,12 +114,13 @@ class CoordinatorLink:
     ) -> Reply:
         address = self._address or await self.find()
         self._address = address
-        channel = self._view.channel(address)
+
+        def on_channel(channel: grpc.aio.Channel) -> Awaitable[Reply]:
+            call = attempt(channel, timeout_s)
+            return self._watched(address, call) if timeout_s > ATTEMPT_TIMEOUT_S else call
+
         try:
-            if timeout_s > ATTEMPT_TIMEOUT_S:
-                reply = await self._watched(address, attempt(channel, timeout_s))
-            else:
-                reply = await attempt(channel, timeout_s)
+            reply = await self._view.call_node(address, on_channel)
         except grpc.aio.AioRpcError as error:
             self._forget(address)
             if error.code() in UNREACHABLE:

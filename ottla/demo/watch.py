@@ -5,6 +5,7 @@ import asyncio
 import grpc
 import grpc.aio
 
+from ottla.client.pushback import pushback_s
 from ottla.demo.timeline import Timeline
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2, admin_pb2_grpc
@@ -63,6 +64,7 @@ async def _fetch_metadata(address: str, topic: str) -> admin_pb2.GetMetadataResp
             metadata = await admin_pb2_grpc.AdminServiceStub(channel).GetMetadata(
                 admin_pb2.GetMetadataRequest(topics=[topic]), timeout=REQUEST_TIMEOUT_S
             )
-        except grpc.aio.AioRpcError:
+        except grpc.aio.AioRpcError as error:
+            await asyncio.sleep(pushback_s(error))
             return None
     return metadata if metadata.topics and metadata.topics[0].partitions else None

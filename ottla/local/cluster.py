@@ -11,6 +11,7 @@ import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from ottla.client.admin import Admin
+from ottla.client.pushback import pushback_s
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.secured_channel import SecuredChannel
 from ottla.kraft.metadata.remote_config import URL_KEY
@@ -252,7 +253,8 @@ async def _serves(node: LocalNode) -> bool:
         try:
             stub: Any = health_pb2_grpc.HealthStub(channel)
             response = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=REQUEST_TIMEOUT_S)
-        except grpc.aio.AioRpcError:
+        except grpc.aio.AioRpcError as error:
+            await asyncio.sleep(pushback_s(error))
             return False
     return bool(response.status == health_pb2.HealthCheckResponse.SERVING)
 

@@ -45,6 +45,8 @@ export class Nodes {
       console.error(error.message);
     }
     this.#clients.push(this.#clients.shift());
-    await sleep(250);
+    // An overloaded node asks for a delay. The jitter keeps its clients from returning together.
+    const delayMs = Number(error?.metadata?.get("grpc-retry-pushback-ms")[0] ?? 0);
+    await sleep(Math.max(250, delayMs * (1 + Math.random() / 2)));
   }
 }

@@ -15,6 +15,7 @@ from ottla.client.batches import Batch, Delivery
 from ottla.client.cluster_view import ClusterView
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import UNREACHABLE, BrokerError, ClientError, NoBrokerError, UnknownOutcomeError, plain_reason
+from ottla.client.pushback import pushback_s
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import wall_ms
@@ -181,7 +182,8 @@ class DelayedSender:
             try:
                 return await stub.Publish(request, timeout=timeout_s)
             except grpc.aio.AioRpcError as error:
-                in_doubt |= error.code() in MAYBE_STORED and plain_reason(error) != "connection refused"
+                is_unread = plain_reason(error) == "connection refused" or pushback_s(error) > 0
+                in_doubt |= error.code() in MAYBE_STORED and not is_unread
                 raise
 
         while True:

@@ -17,6 +17,7 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import MOVED, CoordinatorLink
 from ottla.client.group_member import GroupMembership
 from ottla.client.liveness.loop_watch import LoopWatch
+from ottla.client.pushback import Pushbacks
 from ottla.client.security.credentials import ClientCredentials
 from ottla.client.security.secured_channel import blocking_channel
 from ottla.errors import ErrorCode
@@ -40,6 +41,7 @@ class BlockedHeartbeats:
         self._watch = LoopWatch("ottla heartbeats", self, every_s)
         self._address: str | None = None
         self._channels: dict[str, grpc.Channel] = {}
+        self._pushbacks = Pushbacks()
         self._credentials: ClientCredentials | None = None
         self._sent_s = float("-inf")
         self._left = ""
@@ -92,7 +94,8 @@ class BlockedHeartbeats:
                 return
             try:
                 response = self._stub(address).ConsumerGroupHeartbeat(request, timeout=TIMEOUT_S, metadata=self._login)
-            except grpc.RpcError:
+            except grpc.RpcError as error:
+                self._pushbacks.note_failure(address, error, time.perf_counter())
                 self._address = self._find(request.group_id)
                 continue
             if not response.HasField("error") or ErrorCode(response.error.code) not in MOVED:
@@ -114,10 +117,12 @@ class BlockedHeartbeats:
     def _find(self, group_id: str) -> str | None:
         """Return the coordinator's address, or None if no node knows it."""
         request = pb.FindCoordinatorRequest(group_ids=[group_id])
-        for address in self._view.known_addresses:
+        now_s = time.perf_counter()
+        for address in sorted(self._view.known_addresses, key=lambda address: self._pushbacks.wait_s(address, now_s)):
             try:
                 response = self._stub(address).FindCoordinator(request, timeout=TIMEOUT_S, metadata=self._login)
-            except grpc.RpcError:
+            except grpc.RpcError as error:
+                self._pushbacks.note_failure(address, error, time.perf_counter())
                 continue
             (coordinator,) = response.coordinators
             if not (response.stale or coordinator.HasField("error")):
@@ -125,6 +130,9 @@ class BlockedHeartbeats:
         return None
 
     def _stub(self, address: str) -> groups_pb2_grpc.GroupServiceStub:
+        """Return the stub for a call, after the delay that the node has asked for if it is overloaded."""
+        if wait_s := self._pushbacks.wait_s(address, time.perf_counter()):
+            time.sleep(wait_s)
         channel = self._channels.get(address)
         if channel is None:
             channel = self._channels[address] = blocking_channel(address, self._credentials, CHANNEL_OPTIONS)

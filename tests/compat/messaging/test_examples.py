@@ -29,6 +29,7 @@ from tests.compat.messaging.programs import (
 )
 from tests.compat.messaging.stopping_server import stopping_server
 from tests.support.example_waits import until
+from tests.support.overloaded_server import DELAY_S, overloaded_server
 from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 
@@ -207,6 +208,15 @@ def test_records_share_requests_and_an_invalid_one_fails_alone(programs: Program
     # A node gives one timestamp to all records of a request.
     timestamps = ottla(cluster, "consume", TOPIC, "--from-beginning", "-e", "-f", "%T\n").split()
     assert len(set(timestamps)) < len(records) / 10
+
+
+@pytest.mark.parametrize("programs", BATCHING, indirect=True)
+def test_a_publisher_waits_for_the_delay_of_an_overloaded_node(programs: Programs) -> None:
+    with overloaded_server() as server:
+        command = [*programs.publish, server.address, TOPIC]
+        subprocess.run(command, cwd=programs.folder, input=b"apple hello\n", timeout=LIMIT_S, check=False)
+    assert len(server.pauses_s) == 3
+    assert min(server.pauses_s) >= DELAY_S
 
 
 def test_a_missing_topic_is_explained_and_a_shutdown_is_survived(programs: Programs, cluster: LocalCluster) -> None:

@@ -40,9 +40,14 @@ class Nodes {
 
   /** Changes to the next node. Throws an error that every node would return. */
   void failOver(Status status) throws StatusException, InterruptedException {
+    failOver(status, 0);
+  }
+
+  /** Does the same, and waits at least this long. */
+  void failOver(Status status, long delayMs) throws StatusException, InterruptedException {
     if (PERMANENT.contains(status.getCode())) throw status.asException();
     System.err.println(status.getCode() + ": " + status.getDescription());
     channels.add(channels.remove());
-    Thread.sleep(250);
+    Thread.sleep(Math.max(250, delayMs));
   }
 }

@@ -4,6 +4,7 @@ import dev.ottla.v1.PublishRequest;
 import dev.ottla.v1.PublishResponse;
 import dev.ottla.v1.PublishedRecord;
 import dev.ottla.v1.Record;
+import io.grpc.Metadata;
 import io.grpc.StatusException;
 import java.util.*;
 import java.util.concurrent.*;
@@ -84,9 +85,16 @@ class Publisher {
       try {
         return nodes.current().withDeadlineAfter(2, SECONDS).publish(request);
       } catch (StatusException error) {
-        nodes.failOver(error.getStatus());
+        nodes.failOver(error.getStatus(), retryDelayMs(error.getTrailers()));
       }
     }
     throw new TimeoutException("no node has confirmed the record: it may or may not be stored");
+  }
+
+  /** Returns the delay that an overloaded node asks for, plus jitter, so that its clients do not return together. */
+  private static long retryDelayMs(Metadata trailers) {
+    var key = Metadata.Key.of("grpc-retry-pushback-ms", Metadata.ASCII_STRING_MARSHALLER);
+    if (trailers == null || !trailers.containsKey(key)) return 0;
+    return Math.round(Long.parseLong(trailers.get(key)) * (1 + Math.random() / 2));
   }
 }
