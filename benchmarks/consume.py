@@ -14,6 +14,7 @@ import grpc.aio
 
 from benchmarks.record_costs import RecordCosts
 from ottla import Admin, Producer
+from ottla.common.http_proxy import NO_GRPC_PROXY
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.v1 import messaging_pb2 as pb
@@ -35,7 +36,7 @@ async def fill(cluster: LocalCluster, records: int, partitions: int = 6) -> None
 
 async def consume(cluster: LocalCluster, group: str, records: int, order: "pb.DeliveryOrder.ValueType") -> str:
     """Return the rate and its costs, from the first message until all acknowledgements are confirmed."""
-    async with grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
+    async with grpc.aio.insecure_channel(cluster.nodes[0].grpc, [NO_GRPC_PROXY]) as channel:
         call = rpc.MessagingServiceStub(channel).Consume()
         wanted = pb.Subscription(group=group, topics=[TOPIC], order=order)
         await call.write(pb.ConsumeRequest(subscribe=wanted))

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import patch
-from urllib.request import urlopen
+from urllib.request import ProxyHandler, build_opener
 
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -105,7 +105,7 @@ class Cluster(NamedTuple):
     def is_in_sync(self, node_id: int) -> bool:
         """Whether a node has caught up since its start."""
         try:
-            with urlopen(f"http://{self.local.node(node_id).http}/startupz"):
+            with build_opener(ProxyHandler({})).open(f"http://{self.local.node(node_id).http}/startupz"):
                 return True
         except OSError:
             return False

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from urllib.request import urlopen
+from urllib.request import ProxyHandler, build_opener
 
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
@@ -42,6 +42,7 @@ class SeaweedFs:
         self.url = f"s3://{BUCKET}"
         self.environment = {
             "AWS_ENDPOINT_URL": f"http://127.0.0.1:{first_port}",
+            "NO_PROXY": "127.0.0.1",
             "AWS_ACCESS_KEY_ID": secrets.token_hex(8),
             "AWS_SECRET_ACCESS_KEY": secrets.token_hex(16),
         }
@@ -89,7 +90,7 @@ class SeaweedFs:
 
     def count_requests(self) -> int:
         """Return how many S3 requests the server has answered since its start."""
-        with urlopen(f"http://127.0.0.1:{self._metrics_port}/metrics") as page:
+        with build_opener(ProxyHandler({})).open(f"http://127.0.0.1:{self._metrics_port}/metrics") as page:
             return sum(int(float(line.split()[-1])) for line in page if line.startswith(b"SeaweedFS_s3_request_total"))
 
     def _write_identities(self) -> None:

@@ -44,7 +44,7 @@ func connect(address string) func() caller {
 }
 
 func dial(address string) *grpc.ClientConn {
-	return must(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials())))
+	return must(grpc.NewClient(address, grpc.WithNoProxy(), grpc.WithTransportCredentials(insecure.NewCredentials())))
 }
 
 func publishRequest(key []byte) *pb.PublishRequest {

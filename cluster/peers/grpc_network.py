@@ -39,6 +39,7 @@ from ottla.cluster.peers.tcp_streams import detect_unreachable_host
 from ottla.cluster.peers.tls_detection import listens_with_tls
 from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.common.concurrency import cancelled_by_us, run_uncancelled
+from ottla.common.http_proxy import NO_GRPC_PROXY
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 
@@ -69,6 +70,7 @@ A listener with TLS answers pings through its relay, so only while its event loo
 """
 
 CHANNEL_OPTIONS = [
+    NO_GRPC_PROXY,
     ("grpc.keepalive_timeout_ms", TCP_USER_TIMEOUT_MS),
     ("grpc.keepalive_time_ms", KEEPALIVE_MS),
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),

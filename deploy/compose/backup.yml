@@ -17,6 +17,8 @@ x-backed-up-node: &backed-up-node
   environment:
     <<: *credentials
     AWS_ENDPOINT_URL: http://seaweedfs:8333
+    # A company's proxy cannot reach this server. Other connections still follow Docker's `no_proxy`.
+    NO_PROXY: seaweedfs
     # SeaweedFS creates the bucket with the first write.
     OTTLA_REMOTE_STORAGE_URL: s3://ottla
 

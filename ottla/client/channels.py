@@ -14,9 +14,11 @@ from ottla.client.forks import process
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.secured_channel import SecuredChannel
 from ottla.common.clock import real_time
+from ottla.common.http_proxy import NO_GRPC_PROXY
 
 MAX_MESSAGE_BYTES = 64 << 20
 CHANNEL_OPTIONS = [
+    NO_GRPC_PROXY,
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
     # Detect disconnected and paused nodes, because a reader would wait for them. Nodes accept a ping every 5 s.

@@ -6,6 +6,7 @@ import grpc
 import grpc.aio
 
 from ottla.client.pushback import pushback_s
+from ottla.common.http_proxy import NO_GRPC_PROXY
 from ottla.demo.timeline import Timeline
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2, admin_pb2_grpc
@@ -59,7 +60,7 @@ class LeaderWatch:
 
 
 async def _fetch_metadata(address: str, topic: str) -> admin_pb2.GetMetadataResponse | None:
-    async with grpc.aio.insecure_channel(address) as channel:
+    async with grpc.aio.insecure_channel(address, [NO_GRPC_PROXY]) as channel:
         try:
             metadata = await admin_pb2_grpc.AdminServiceStub(channel).GetMetadata(
                 admin_pb2.GetMetadataRequest(topics=[topic]), timeout=REQUEST_TIMEOUT_S

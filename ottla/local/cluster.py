@@ -14,6 +14,7 @@ from ottla.client.admin import Admin
 from ottla.client.pushback import pushback_s
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.secured_channel import SecuredChannel
+from ottla.common.http_proxy import NO_GRPC_PROXY
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.local import processes
 from ottla.local.errors import LocalClusterError
@@ -242,9 +243,9 @@ class LocalCluster:
 
 def _channel(node: LocalNode, login: ClientConfig | None = None) -> grpc.aio.Channel:
     if not node.uses_tls("GRPC"):
-        return grpc.aio.insecure_channel(node.grpc)
+        return grpc.aio.insecure_channel(node.grpc, [NO_GRPC_PROXY])
     trust = {"security.protocol": "SSL", "ssl.truststore.location": node.settings().get("ssl.truststore.location")}
-    return cast("grpc.aio.Channel", SecuredChannel(node.grpc, login or ClientConfig(trust), ()))
+    return cast("grpc.aio.Channel", SecuredChannel(node.grpc, login or ClientConfig(trust), [NO_GRPC_PROXY]))
 
 
 async def _serves(node: LocalNode) -> bool:

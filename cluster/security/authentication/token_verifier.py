@@ -4,7 +4,7 @@ import asyncio
 import ssl
 from collections.abc import Mapping
 from contextlib import closing
-from http.client import HTTPException, HTTPSConnection
+from http.client import HTTPException
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
@@ -14,6 +14,7 @@ from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.settings import TokenSettings
 from ottla.cluster.security.authentication.tokens import SigningKey, key_id_of, parse_key_set, validate_token
 from ottla.common.clock import Clock, real_time
+from ottla.common.http_connection import http_connection
 from ottla.common.node_log import get_logger
 
 log = get_logger("security")
@@ -113,7 +114,7 @@ def read_key_set(url: str) -> Mapping[str, SigningKey]:
 def _download(server: str, target: str) -> bytes:
     """Redirects are not followed: they could lead to a server without TLS."""
     ends_s = real_time.monotonic() + FETCH_TIMEOUT_S
-    with closing(HTTPSConnection(server, timeout=FETCH_TIMEOUT_S, context=ssl.create_default_context())) as connection:
+    with closing(http_connection(server, FETCH_TIMEOUT_S, ssl.create_default_context(), use_proxy=True)) as connection:
         connection.request("GET", target, headers={"Accept": "application/json"})
         with connection.getresponse() as response:
             if response.status != 200:

@@ -27,6 +27,7 @@ class Nodes {
     }
     grpc::ChannelArguments options;
     options.SetLoadBalancingPolicyName("round_robin");  // for a name that resolves to several nodes
+    options.SetInt("grpc.enable_http_proxy", 0);  // remove this to use https_proxy
     options.SetInt("grpc.keepalive_time_ms", 10'000);
     options.SetInt("grpc.keepalive_timeout_ms", 2000);
     options.SetInt("grpc.http2.ping_timeout_ms", 2000);

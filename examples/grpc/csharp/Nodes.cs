@@ -14,7 +14,7 @@ class Nodes
     /// <summary>On a secure cluster, set CA_FILE and AUTHORIZATION.</summary>
     public Nodes(string addresses)
     {
-        var handler = new SocketsHttpHandler();
+        var handler = new SocketsHttpHandler { UseProxy = false }; // true uses http_proxy and https_proxy
         http = new HttpClient(handler) { Timeout = TimeSpan.FromSeconds(2) };
         var scheme = "http";
         if (Environment.GetEnvironmentVariable("CA_FILE") is { } caFile)

@@ -11,6 +11,7 @@ const { MessagingService } = grpc.loadPackageDefinition(definition).ottla.v1;
 const OPTIONS = {
   // For a name that resolves to several nodes.
   "grpc.service_config": JSON.stringify({ loadBalancingConfig: [{ round_robin: {} }] }),
+  "grpc.enable_http_proxy": 0, // remove this to use https_proxy
   "grpc.keepalive_time_ms": 10_000,
   "grpc.keepalive_timeout_ms": 2000,
 };

@@ -14,6 +14,7 @@ final class Nodes
     {
         $this->addresses = explode(",", $addresses);
         $this->curl = curl_init();
+        curl_setopt($this->curl, CURLOPT_PROXY, ""); // remove this to use http_proxy and https_proxy
         $headers = ["content-type: application/json"];
         if ($caFile = getenv("CA_FILE")) {
             curl_setopt($this->curl, CURLOPT_CAINFO, $caFile);

@@ -11,6 +11,7 @@ from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 
 OPTIONS = [
     ("grpc.lb_policy_name", "round_robin"),  # for a name that resolves to several nodes
+    ("grpc.enable_http_proxy", 0),  # remove this to use https_proxy
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 2000),
     ("grpc.http2.ping_timeout_ms", 2000),

@@ -15,7 +15,8 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo, write_data
-from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
+from ottla.client.security.client_config import ENVIRONMENT_VARIABLE, default_config
+from ottla.client.security.client_settings import PROXY
 from ottla.common.platforms import require_node_support
 from ottla.errors import OttlaError
 
@@ -151,6 +152,8 @@ def run(
             # A cluster that this command starts has no security.
             os.environ.pop(ENVIRONMENT_VARIABLE, None)
             raise typer.Exit(run_and_report(chosen, ProcessTarget(chosen, out), out, json=json))
+        if (config := default_config()) is not None and config.credentials().uses_proxy:
+            raise ChaosError(f"a test must reach the nodes directly: remove {PROXY} from the client configuration")
         confirm_faults(chosen, target, yes=yes)
         raise typer.Exit(run_and_report(chosen, target, out, json=json))
 

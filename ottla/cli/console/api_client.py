@@ -12,6 +12,7 @@ from ottla.client.admin import Admin
 from ottla.client.cluster_view import addresses_and_config
 from ottla.client.security.client_config import ClientConfig
 from ottla.cluster.console.routes import PREFIX
+from ottla.common.http_connection import http_connection
 from ottla.errors import OttlaError
 
 RESPONSE_BYTES_MAX = 64 << 20
@@ -76,13 +77,11 @@ class ConsoleApiClient:
         if credentials is not None and (parts.scheme == "https" or credentials.tls is None):
             credentials.check_address(parts.netloc)
             headers = dict(credentials.grpc_metadata())
+        context = None
         if parts.scheme == "https":
             context = (credentials and credentials.ssl_context()) or ssl.create_default_context()
-            connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-                parts.netloc, timeout=timeout_s, context=context
-            )
-        else:
-            connection = http.client.HTTPConnection(parts.netloc, timeout=timeout_s)
+        use_proxy = credentials is not None and credentials.uses_proxy
+        connection = http_connection(parts.netloc, timeout_s, context, use_proxy=use_proxy)
         try:
             connection.request("GET", PREFIX + path, headers=headers)
             response = connection.getresponse()

@@ -14,11 +14,13 @@ BOOTSTRAP, PROTOCOL, MECHANISM = "bootstrap.servers", "security.protocol", "sasl
 USER, PASSWORD, PASSWORD_FILE = "sasl.username", "sasl.password", "sasl.password.location"
 TOKEN, TOKEN_FILE = "sasl.oauthbearer.token", "sasl.oauthbearer.token.location"
 CLAIM_CHECK_URL, CLAIM_CHECK_MAX_BYTES = "claim.check.url", "claim.check.max.bytes"
+PROXY = "http.proxy.enable"
 OBJECT_BYTES_MAX = 4 << 30
 """A value is written with one request, which S3 limits to 5 GB."""
 _CHOICES = {
     PROTOCOL: ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
     MECHANISM: ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"),
+    PROXY: ("TRUE", "FALSE"),
     "ssl.keystore.type": ("PEM",),
     "ssl.truststore.type": ("PEM",),
 }

@@ -1,7 +1,6 @@
 """The certificates and the login of a client at one moment."""
 
 import base64
-import ipaddress
 import re
 import ssl
 from collections.abc import Mapping
@@ -12,6 +11,7 @@ from ottla.certificates.pem_sources import PemSources, PemTexts
 from ottla.client.security import client_settings as keys
 from ottla.client.security.client_settings import ClientConfigError
 from ottla.common.clock import real_time
+from ottla.common.http_proxy import is_loopback
 from ottla.common.secret import Secret
 
 if TYPE_CHECKING:
@@ -43,6 +43,8 @@ class ClientCredentials:
         usual = Secret("OAUTHBEARER" if self.token else "SCRAM-SHA-512")
         self.mechanism = settings.get(keys.MECHANISM, usual).reveal()
         """The SASL mechanism for Kafka listeners."""
+        self.uses_proxy = settings.get(keys.PROXY, Secret()).reveal() == "TRUE"
+        """Whether connections to nodes use the HTTP proxy of the environment."""
         self._texts: PemTexts | None = None
         self.tls: KeyMaterial | None = None
         """None for plain text."""
@@ -89,7 +91,7 @@ class ClientCredentials:
 
     def check_address(self, address: str) -> None:
         """Raise ClientConfigError if a login would cross a network without TLS."""
-        if self.logs_in and self.tls is None and not _is_loopback(address.rpartition(":")[0].strip("[]")):
+        if self.logs_in and self.tls is None and not is_loopback(address):
             raise ClientConfigError(
                 f"credentials are not sent to {address} without TLS: set {keys.PROTOCOL} = SASL_SSL; SASL_PLAINTEXT "
                 f"works only on loopback"
@@ -121,10 +123,3 @@ def _read_secret(settings: Mapping[str, Secret], key: str) -> Secret:
     if not text:
         raise ClientConfigError(f"{key} ({path}) is empty")
     return Secret(text)
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

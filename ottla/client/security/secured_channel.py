@@ -13,6 +13,7 @@ import grpc.aio
 
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.credentials import ClientCredentials
+from ottla.common.http_proxy import NO_GRPC_PROXY, is_loopback
 
 Options = Sequence[tuple[str, Any]]
 _KINDS_OF_CALLS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
@@ -85,9 +86,9 @@ def _open(api: Any, address: str, credentials: ClientCredentials | None, options
     """Open a channel with `grpc` or `grpc.aio`."""
     if credentials is not None:
         credentials.check_address(address)
-        if credentials.logs_in and credentials.tls is None:
-            # gRPC would use the proxy in `http_proxy` even for loopback.
-            options = [*options, ("grpc.enable_http_proxy", 0)]
+        # This also keeps a login without TLS from the proxy: it is allowed only on loopback.
+        if credentials.uses_proxy and not is_loopback(address):
+            options = [option for option in options if option != NO_GRPC_PROXY]
     if credentials is None or credentials.tls is None:
         return api.insecure_channel(address, options=options)
     tls = credentials.tls

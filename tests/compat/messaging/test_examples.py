@@ -4,6 +4,7 @@ With `-s`, the tests print how long each fault has interrupted the programs.
 """
 
 import base64
+import os
 import re
 import subprocess
 import time
@@ -28,6 +29,7 @@ from tests.compat.messaging.programs import (
     working,
 )
 from tests.compat.messaging.stopping_server import stopping_server
+from tests.support.company_proxy import HOST, company_proxy
 from tests.support.example_waits import until
 from tests.support.overloaded_server import DELAY_S, overloaded_server
 from tests.support.three_nodes import ottla, three_nodes
@@ -242,6 +244,20 @@ def test_a_missing_topic_is_explained_and_a_shutdown_is_survived(programs: Progr
                 pass
             assert was_called()
         assert len(stored(cluster)) == 100
+
+
+def test_the_proxy_of_the_environment_is_ignored(
+    programs: Programs, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Some libraries never use a proxy for loopback, so the first address is one that only the proxy reaches."""
+    with company_proxy() as requests:
+        ottla(cluster, "topics", "create", TOPIC)
+        port = os.environ["https_proxy"].rpartition(":")[2]
+        monkeypatch.setenv("JAVA_TOOL_OPTIONS", f"-Dhttps.proxyHost=127.0.0.1 -Dhttps.proxyPort={port}")
+        address = addresses(programs, cluster, [1])
+        with publishing(programs, [f"{address.replace('127.0.0.1', HOST)},{address}", TOPIC]):
+            pass
+    assert requests == []
 
 
 def test_two_variables_connect_to_a_secure_cluster(

@@ -165,7 +165,7 @@ def test_a_login_without_tls_does_not_go_to_a_proxy(monkeypatch: pytest.MonkeyPa
     async def run() -> None:
         async with (
             guarded(_Guard("Bearer a")) as settings,
-            Admin(ClientConfig(settings | {"sasl.oauthbearer.token": "a"})) as admin,
+            Admin(ClientConfig(settings | {"sasl.oauthbearer.token": "a", "http.proxy.enable": True})) as admin,
         ):
             assert await admin.topics() == []
 

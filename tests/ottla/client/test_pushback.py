@@ -102,6 +102,7 @@ def test_the_delay_is_bounded(text: str, delay_s: float) -> None:
     assert delay_s <= pushback_s(unavailable([(TRAILER, text)])) <= 1.5 * delay_s
 
 
+@pytest.mark.level("nightly")
 async def test_an_admin_reads_the_delay_from_a_real_server() -> None:
     with overloaded_server() as server:
         async with Admin(server.address) as admin:
@@ -110,6 +111,7 @@ async def test_an_admin_reads_the_delay_from_a_real_server() -> None:
     assert min(server.pauses_s) >= DELAY_S
 
 
+@pytest.mark.level("nightly")
 def test_the_heartbeats_of_a_blocked_program_wait() -> None:
     with overloaded_server() as server:
         heartbeats = BlockedHeartbeats(Mock(), Mock(address=server.address), ClusterView(server.address))

@@ -39,6 +39,7 @@ func Connect(ctx context.Context, addresses string) (context.Context, *Nodes) {
 	for address := range strings.SplitSeq(addresses, ",") {
 		conn, err := grpc.NewClient(address,
 			grpc.WithTransportCredentials(transport),
+			grpc.WithNoProxy(), // remove this to use https_proxy
 			// For a name that resolves to several nodes.
 			grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second}))
