@@ -8,7 +8,7 @@ import mmap
 import os
 import sys
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -212,6 +212,8 @@ class RealDisk:
         self._read_slots = asyncio.Semaphore(READ_THREADS)
         self._background = BackgroundThread()
         self._name_changes: dict[str, int] = {}
+        """The number of each folder's last change. Numbers never repeat, also if a folder is removed and recreated."""
+        self._change_numbers = count()
         self._names_synced: dict[str, int] = {}
         self._temporary = count()
         self._syncfs = have_syncfs()
@@ -271,6 +273,8 @@ class RealDisk:
         os.rename(self._full(source), self._full(target))
         self._names_changed(source)
         self._names_changed(target)
+        self._forget_folder(source)
+        self._forget_folder(target)
 
     async def sync(self, files: Sequence[DiskFile]) -> None:
         """Do one group commit, as Disk.sync describes. Raises OSError."""
@@ -287,7 +291,7 @@ class RealDisk:
         finally:
             for file, _ in pinned:
                 file.unpin()
-        self._names_synced |= folders
+        self._note_synced(folders)
 
     async def write_out(self, file: DiskFile) -> None:
         """Write a file's data to the device without making it durable. Raises OSError."""
@@ -301,11 +305,18 @@ class RealDisk:
             file.unpin()
 
     def _names_changed(self, path: str) -> None:
-        folder = _parent(path)
-        self._name_changes[folder] = self._name_changes.get(folder, 0) + 1
+        self._name_changes[_parent(path)] = next(self._change_numbers)
+
+    def _note_synced(self, folders: Mapping[str, int]) -> None:
+        # A folder may have been removed during its sync.
+        self._names_synced |= {folder: number for folder, number in folders.items() if folder in self._name_changes}
+
+    def _forget_folder(self, path: str) -> None:
+        self._name_changes.pop(path, None)
+        self._names_synced.pop(path, None)
 
     def _dirty_folders(self, path: str) -> dict[str, int]:
-        """Return the folders above `path` whose names may not be durable, with the number of changes so far.
+        """Return the folders above `path` whose names may not be durable, with the number of their last change.
 
         This includes every folder that this process has not synced yet: the previous process may have died before its
         sync.
@@ -313,9 +324,10 @@ class RealDisk:
         dirty: dict[str, int] = {}
         while path:
             path = _parent(path)
-            changes = self._name_changes.get(path, 0)
-            if self._names_synced.get(path, -1) < changes:
-                dirty[path] = changes
+            if path not in self._name_changes:
+                self._name_changes[path] = next(self._change_numbers)
+            if self._names_synced.get(path, -1) < self._name_changes[path]:
+                dirty[path] = self._name_changes[path]
         return dirty
 
     async def _sync_all(self, fds: Sequence[int], folders: Sequence[str]) -> None:
@@ -367,7 +379,7 @@ class RealDisk:
         """Make the names in a folder durable. Raises OSError."""
         folders = self._dirty_folders(f"{path}/")
         await self._sync_all([], sorted(folders | {path: 0}))
-        self._names_synced |= folders
+        self._note_synced(folders)
 
     async def write_atomic(self, path: str, data: Buffer) -> None:
         """Replace a small file. Raises OSError and keeps the old content."""
@@ -394,6 +406,7 @@ class RealDisk:
             cancelled.set()
             await run_uncancelled(removal)
         self._names_changed(path)
+        self._forget_folder(path)
         await self.sync_folder(_parent(path))
 
     def lock(self, path: str) -> DiskLock:

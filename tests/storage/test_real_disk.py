@@ -370,3 +370,32 @@ def test_the_reserve_occupies_space_until_it_is_released(disk: Disk, tmp_path: P
         assert disk.reserved_bytes() == size
         if isinstance(disk, RealDisk):
             assert (tmp_path / ".reserve").stat().st_blocks * 512 in range(size, size + (1 << 16))
+
+
+async def test_a_disk_forgets_removed_folders_and_syncs_new_ones_with_their_names(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk, synced, may_sync = RealDisk(tmp_path), list[str](), threading.Event()
+
+    def sync_path(path: str) -> None:
+        assert may_sync.wait(LIMIT_S)
+        synced.append(Path(path).name)
+
+    monkeypatch.setattr(real_disk, "sync_path", sync_path)
+    disk.make_folder("log")
+    old = disk.open("log/0.log", create=True)
+    syncing = asyncio.get_running_loop().create_task(disk.sync([old]))
+    await asyncio.sleep(0)
+    disk.rename("log", "deleted")
+    disk.make_folder("log")
+    new = disk.open("log/0.log", create=True)
+    may_sync.set()
+    await syncing
+    synced.clear()
+    await disk.sync([new])
+    assert "log" in synced, "the sync of the earlier folder does not count"
+    for file, folder in ((old, "deleted"), (new, "log")):
+        file.close()
+        await disk.remove(folder)
+    assert {*disk._name_changes, *disk._names_synced} == {""}
+    disk.close()
