@@ -207,6 +207,8 @@ class LogState:
             segment.file.close()
         if self.offline is None:
             self.offline = LogOfflineError(f"{self.folder} is closed")
+        # It refers to this object. Without the reference cycle, the memory of a deleted log is freed at once.
+        self._published = None
 
     # Appending.
 

@@ -262,6 +262,9 @@ class ReplicaManager:
         if partition is not None:
             del self._by_log[partition.log]
             partition.close()
+            # These refer to the partition. Without the reference cycles, its memory is freed at once.
+            partition.on_offline.clear()
+            partition.log.repair.on_damage.clear()
 
     def copy_again(self, identity: TopicIdPartition, reason: str, *, may_be_in_sync: bool = True) -> None:
         """Replace a follower's log, or one that cannot be opened, with a new copy (`failover/log_replacement`).

@@ -23,6 +23,10 @@ class Callbacks(Generic[*Details]):
         """Remove a callback; does nothing if it is not registered."""
         self._callbacks.pop(callback, None)
 
+    def clear(self) -> None:
+        """Remove all callbacks."""
+        self._callbacks.clear()
+
     def run(self, *details: *Details) -> None:
         """Call all callbacks that are registered now. They must neither block nor raise."""
         for callback in tuple(self._callbacks):
