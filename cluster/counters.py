@@ -128,6 +128,14 @@ class TlsCounters:
         """When the first of its own certificates (`certificate`) and of its CAs (`ca`) expires, since the epoch."""
 
 
+class GrpcQueueCounters:
+    """Counts the calls that the gRPC listeners have refused because of overload."""
+
+    def __init__(self) -> None:
+        self.refused: Counter[tuple[str, str]] = Counter()
+        """By queue and reason."""
+
+
 class AuditCounters:
     """Counts the events of the audit log by kind, whether or not they are written, and those that had no room."""
 
@@ -145,6 +153,7 @@ class NodeCounters:
         self.isr_changes = IsrChanges()
         self.consumers = ConsumerCounters()
         self.shares = ShareCounters()
+        self.grpc_queues = GrpcQueueCounters()
         self.tls: dict[str, TlsCounters] = {}
         """The counters of each listener with TLS, by its name."""
         self.audit: AuditCounters | None = None

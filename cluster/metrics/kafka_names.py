@@ -50,6 +50,7 @@ async def families(facts: NodeSnapshot, spelling: MetricSpelling) -> list[Family
     """Return all metrics of the node. Families with a series for each partition come last."""
     return [
         *_process(facts),
+        _refused_calls(facts),
         *tls_families(facts.tls, wall_ms() / 1000),
         *audit_families(facts.audit),
         *backup_families(facts.backup),
@@ -122,6 +123,15 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
         "ottla_event_loop_delay_seconds",
         "Delay of timers on the event loop, which delays everything on the node.",
         [("", facts.loop_delays)],
+    )
+
+
+def _refused_calls(facts: NodeSnapshot) -> Family:
+    return Family(
+        "ottla_grpc_refused_calls_total",
+        MetricKind.COUNTER,
+        "gRPC calls that were refused because of overload: their queue was full, or their deadline too near.",
+        [Sample(labels(queue=queue, reason=reason), count) for (queue, reason), count in facts.refused_calls],
     )
 
 

@@ -126,6 +126,8 @@ class NodeSnapshot(NamedTuple):
     expired_records: int = 0
     """This and `hot_keys` come from `ConsumerCounters`."""
     hot_keys: int = 0
+    refused_calls: Sequence[tuple[tuple[str, str], int]] = ()
+    """This comes from `GrpcQueueCounters`."""
     share_sessions: int = 0
     over_delivery_limit: int = 0
     """This comes from `ShareCounters`."""

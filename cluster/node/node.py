@@ -27,7 +27,7 @@ from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.server import GrpcListener
+from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory, choose_server
 from ottla.cluster.listeners.grpc.transaction_admin import TransactionServices
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
@@ -116,7 +116,7 @@ class Node:
             refuse_security_removal(disk, config, self.security.access_controls)
             http = HttpEndpoints(config, listeners(config).values(), self.security)
             http.counters.tls = self.security.tls_counters
-            node_listeners = self._bind(http)
+            node_listeners = self._bind(http, await choose_server(config, http.counters.grpc_queues))
             ports = {listener.endpoint.name: listener.port for listener in node_listeners.grpc}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.kafka}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.http}
@@ -154,14 +154,13 @@ class Node:
             disk.close()
         log.info("stopped", node=config.node_id)
 
-    def _bind(self, http: HttpEndpoints) -> NodeListeners:
+    def _bind(self, http: HttpEndpoints, new_server: ServerFactory) -> NodeListeners:
         """Bind the gRPC and Kafka listeners. Raises ListenerError."""
         node_listeners, memory = NodeListeners([], [], http.listeners), memory_share(self._config)
         for name, endpoint in listeners(self._config).items():
             if endpoint.is_grpc:
-                max_calls = self._config.queued_max_grpc_calls
                 node_listeners.grpc.append(
-                    GrpcListener(endpoint, max_calls, self.security.listeners[name], self._request_memory)
+                    GrpcListener(endpoint, new_server, self.security.listeners[name], self._request_memory)
                 )
             elif endpoint.is_kafka:
                 limits = KafkaLimits.of(self._config.for_listener(name), memory)

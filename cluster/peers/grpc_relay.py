@@ -14,7 +14,7 @@ import shutil
 import socket
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import cast
 from urllib.parse import unquote
 
@@ -71,12 +71,14 @@ class GrpcRelay:
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
         """The receive buffer of all connections."""
 
-    def create_grpc_server(self, options: Sequence[tuple[str, int]]) -> grpc.aio.Server:
+    def create_grpc_server(
+        self, options: Sequence[tuple[str, int]], new_server: Callable[..., grpc.aio.Server] = grpc.aio.server
+    ) -> grpc.aio.Server:
         """Return the library's server for this relay. Other local processes can connect to it, too, so its handlers
         must refuse the calls for which `find_connection` returns None. Raises ListenerError and releases the port.
         """
         limit = ("grpc.max_allowed_incoming_connections", self._connections_max + SERVER_SLACK)
-        server = grpc.aio.server(options=[*options, limit])
+        server = new_server(options=[*options, limit])
         try:
             server.add_insecure_port(_grpc_address(self._target))
         except RuntimeError as error:

@@ -35,6 +35,11 @@ def memory_share(config: NodeConfig) -> int | None:
     return limit and limit // config.nodes_on_host
 
 
+def usable_memory(config: NodeConfig) -> int:
+    """Return a node's part of the memory limit, or without a limit its part of the machine's memory."""
+    return memory_share(config) or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // config.nodes_on_host
+
+
 def listener_share(limit_bytes: int, memory: int | None) -> int:
     """Return a listener's limit for requests or for responses, reduced to a sixteenth of the node's `memory`.
 

@@ -222,9 +222,17 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         Meta(
             ge=10,
             le=1_000_000,
-            description="How many calls may wait for a busy node, on each gRPC listener. Further ones get CANCELLED.",
+            description="How many unary calls may be unanswered in each queue of a gRPC listener. Further ones get "
+            "UNAVAILABLE. Capped at one call for each 256 KiB of the node's memory.",
         ),
     ] = 40_000
+    grpc_burst_server_enable: Annotated[
+        bool,
+        Meta(
+            description="Serve gRPC clients with Ottla's loop over gRPC's core. If false, grpc.aio's server does that: "
+            "it is slower, and has neither fair queues nor a limit for the memory of unread requests."
+        ),
+    ] = True
     max_connections: Annotated[
         int, Meta(ge=1, description="How many connections of Kafka clients one listener accepts.")
     ] = 2**31 - 1

@@ -187,6 +187,13 @@ groups:
         annotations:
           summary: "The event loop of {{ $labels.instance }} is delayed by {{ $value | humanizeDuration }}: the node needs more processor time"
 
+      - alert: OttlaNodeIsOverloaded
+        expr: sum by (instance, node) (rate(ottla_grpc_refused_calls_total[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} gRPC calls a second: it gets more than it can serve"
+
       - alert: OttlaFilesRunOut
         expr: process_open_fds{job="ottla"} / process_max_fds{job="ottla"} > 0.8
         for: 5m

@@ -72,6 +72,7 @@ tests:
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.5"}', values: "0x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="1"}', values: "0+60x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="+Inf"}', values: "0+60x30"}
+      - {series: 'ottla_grpc_refused_calls_total{instance="a",queue="records",reason="full"}', values: "0+9x30"}
       - {series: 'process_open_fds{job="ottla",instance="a"}', values: "900x30"}
       - {series: 'process_max_fds{job="ottla",instance="a"}', values: "1000x30"}
       - {series: 'ottla_metrics_dropped_series{instance="a"}', values: "7x30"}
@@ -114,6 +115,7 @@ tests:
           - {labels: '{alertname="OttlaRemoteRecordsAreLost"}', value: 1}
           - {labels: '{alertname="OttlaObjectStoreJobFails"}', value: 1}
           - {labels: '{alertname="OttlaNodeIsSlow"}', value: 1}
+          - {labels: '{alertname="OttlaNodeIsOverloaded"}', value: 1}
           - {labels: '{alertname="OttlaFilesRunOut"}', value: 1}
           - {labels: '{alertname="OttlaCertificateExpires"}', value: 1}
           - {labels: '{alertname="OttlaCertificateNotReloaded"}', value: 1}

@@ -10,11 +10,19 @@ import subprocess
 import sys
 import tempfile
 import tomllib
+from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 TOOLS = ("pytest", "pytest-timeout", "hypothesis", "trustme")
+LISTENER_TESTS = (
+    "tests/cluster/listeners/test_grpc_servers.py",
+    "tests/cluster/listeners/test_grpc_overload.py",
+    "tests/cluster/security/tls/test_grpc_relay.py",
+    "tests/integration/messaging/test_overload.py",
+)
 TESTS = (
+    *LISTENER_TESTS,
     "tests/ottla/records/test_compression.py",
     "tests/cluster/listeners/test_kafka_connection.py",
     "tests/cluster/security/authentication/test_tokens.py",
@@ -30,20 +38,20 @@ TESTS = (
 )
 
 
-def main() -> int:
-    """Returns pytest's exit code."""
-    with tempfile.TemporaryDirectory(prefix="ottla-lowest-") as folder:
-        lowest = Path(folder) / "lowest.txt"
-        lowest.write_text("\n".join(lower_ends()), encoding="utf-8")
+def run_in_new_environment(constraints: Sequence[str], tests: Sequence[str]) -> int:
+    """Install Ottla with these constraints, and otherwise the newest versions. Returns pytest's exit code."""
+    with tempfile.TemporaryDirectory(prefix="ottla-versions-") as folder:
+        pins = Path(folder) / "constraints.txt"
+        pins.write_text("\n".join(constraints), encoding="utf-8")
         subprocess.run([sys.executable, "-m", "venv", f"{folder}/venv"], check=True)
         python = f"{folder}/venv/bin/python"
         pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
         subprocess.run([*pip, "--constraint", str(ROOT / "constraints.txt"), "pip"], check=True)
-        subprocess.run([*pip, "--constraint", str(lowest), str(ROOT), *TOOLS], check=True)
+        subprocess.run([*pip, "--constraint", str(pins), str(ROOT), *TOOLS], check=True)
         # Old libraries use features that newer ones have since deprecated.
         flags = ["-q", "-p", "no:cacheprovider", "-W", "ignore::DeprecationWarning"]
         return subprocess.run(
-            [python, "-m", "pytest", *flags, *TESTS], cwd=ROOT, env=_environment(), check=False
+            [python, "-m", "pytest", *flags, *tests], cwd=ROOT, env=_environment(), check=False
         ).returncode
 
 
@@ -65,4 +73,4 @@ def _environment() -> dict[str, str]:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_in_new_environment(lower_ends(), TESTS))

@@ -18,6 +18,12 @@ def caller_of(context: Context, listener: str) -> Caller:
     return _CALLER.get() or Caller(ANONYMOUS, host_of(context.peer()), "", listener)
 
 
+def client_of(context: Context) -> str:
+    """Return whose share of the node a call uses: its principal's, or without a login its connection's."""
+    caller = _CALLER.get()
+    return context.peer() if caller is None or caller.principal == ANONYMOUS else caller.principal
+
+
 def host_of(peer: str) -> str:
     """Return the "127.0.0.1" of gRPC's "ipv4:127.0.0.1:50000"."""
     return unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")

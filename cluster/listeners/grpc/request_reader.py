@@ -8,11 +8,12 @@ from typing import Any, NamedTuple
 
 import grpc
 import grpc.aio
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.item_limits import check_proto
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import InvalidRequestError
 
 CHECKED_BYTES = 256 << 10
 """Shorter requests are not checked: they cannot contain many more items than allowed."""
@@ -38,7 +39,11 @@ class RequestReader:
                 check_proto(data, self._kind)
             except OttlaError as error:
                 return UnreadRequest(error)
-        return self._read(data)
+        try:
+            return self._read(data)
+        except DecodeError:
+            name = self._kind.DESCRIPTOR.full_name
+            return UnreadRequest(InvalidRequestError(f"the request is not a valid {name}: check the client's stubs"))
 
 
 class ValidatingServer:

@@ -1,13 +1,19 @@
 """The gRPC listeners: each has its own server with the log, admin, group, messaging, health and reflection services."""
 
-from typing import Any
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, cast
 
 import grpc.aio
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
+from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.listeners.grpc.admin import GrpcAdmin
+from ottla.cluster.listeners.grpc.admission import MAX_WINDOW_BYTES, Admission, QueueLimits
 from ottla.cluster.listeners.grpc.bounds import bounded
+from ottla.cluster.listeners.grpc.burst_check import can_serve_bursts
+from ottla.cluster.listeners.grpc.burst_server import BurstServer
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.listeners.grpc.log import GrpcLog
 from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AuthenticatingServer
@@ -17,7 +23,9 @@ from ottla.cluster.listeners.grpc.request_reader import ValidatingServer
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.grpc_relay import UNRESPONSIVE_CLIENT_MS, GrpcRelay
 from ottla.cluster.peers.ports import bind_grpc
+from ottla.cluster.settings.cgroup_limits import usable_memory
 from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.node_config import NodeConfig
 from ottla.v1 import (
     admin_pb2,
     admin_pb2_grpc,
@@ -40,8 +48,6 @@ OPTIONS = [
     ("grpc.so_reuseport", 0),
     # With the default, a call that has waited for half a minute gets CANCELLED, which no client retries.
     ("grpc.server_max_unrequested_time_in_server", 300),
-    # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
-    ("grpc.http2.lookahead_bytes", 4 << 20),
     # Minimum interval between the pings of idle clients. gRPC's default of five minutes would disconnect clients that
     # monitor a node.
     ("grpc.http2.min_ping_interval_without_data_ms", 5000),
@@ -56,6 +62,13 @@ OPTIONS = [
     # The default is two minutes.
     ("grpc.server_handshake_timeout_ms", 10_000),
 ]
+
+BURST_PENDING_CALLS = 40_000
+"""The burst server accepts calls at once, so they wait in gRPC's core only while the event loop is blocked."""
+
+Options = Sequence[tuple[str, int]]
+ServerFactory = Callable[..., grpc.aio.Server]
+"""Takes the keyword `options`, like `grpc.aio.server`."""
 
 SERVICES = (
     log_pb2.DESCRIPTOR.services_by_name["LogService"].full_name,
@@ -76,23 +89,51 @@ def register_services(
     messaging_pb2_grpc.add_MessagingServiceServicer_to_server(bounded(messaging, memory), validating_server)
 
 
+def burst_server(limits: QueueLimits, counters: GrpcQueueCounters, options: Options) -> grpc.aio.Server:
+    """Return a listener's server with queues of its own."""
+    flow_control = [
+        # With its probes, gRPC would let each call send at least 4 MiB before the node has read anything.
+        ("grpc.http2.bdp_probe", 0),
+        ("grpc.http2.lookahead_bytes", limits.window_bytes),
+        ("grpc.http2.max_frame_size", limits.window_bytes),
+    ]
+    options = [*options, *flow_control, *_pending_options(BURST_PENDING_CALLS)]
+    return cast("grpc.aio.Server", BurstServer(options, Admission(limits, counters).new_ticket))
+
+
+def aio_server(max_calls: int, options: Options) -> grpc.aio.Server:
+    """Return a listener's server if the burst server cannot be used. Its calls wait in gRPC's core."""
+    # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
+    flow_control = ("grpc.http2.lookahead_bytes", MAX_WINDOW_BYTES)
+    return grpc.aio.server(options=[*options, flow_control, *_pending_options(max_calls)])
+
+
+def _pending_options(max_calls: int) -> Options:
+    """Limit the calls that wait to be accepted. Above `max_calls` gRPC cancels some at random, above twice that all."""
+    return [
+        ("grpc.server.max_pending_requests", max_calls),
+        ("grpc.server.max_pending_requests_hard_limit", 2 * max_calls),
+    ]
+
+
+async def choose_server(config: NodeConfig, counters: GrpcQueueCounters) -> ServerFactory:
+    """Return what creates the servers of a node's gRPC listeners."""
+    if config.grpc_burst_server_enable and await can_serve_bursts():
+        return partial(burst_server, QueueLimits.of(config.queued_max_grpc_calls, usable_memory(config)), counters)
+    return partial(aio_server, config.queued_max_grpc_calls)
+
+
 class GrpcListener:
     """One gRPC listener. `serving` and `stopping` set its health status."""
 
     def __init__(
         self,
         endpoint: Endpoint,
-        queued_max_calls: int,
+        new_server: ServerFactory,
         security: ListenerSecurity | None = None,
         memory: RequestMemory | None = None,
     ) -> None:
         """Bind the port; calls are served after `start`. All listeners share `memory`. Raises ListenerError."""
-        options = [
-            *OPTIONS,
-            # Calls that wait to be accepted. Above the first number gRPC cancels some at random, above the second all.
-            ("grpc.server.max_pending_requests", queued_max_calls),
-            ("grpc.server.max_pending_requests_hard_limit", 2 * queued_max_calls),
-        ]
         self._memory = memory or RequestMemory()
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
@@ -100,10 +141,10 @@ class GrpcListener:
         if self.security.requires_login or self.security.tls is not None:
             timeout_s = self.security.sasl.login_timeout_ms / 1000 if self.security.protocol.uses_sasl else None
             self._relay = GrpcRelay(endpoint, self.security, timeout_s)
-            self._server = self._relay.create_grpc_server(options)
+            self._server = self._relay.create_grpc_server(OPTIONS, new_server)
             self.port = self._relay.listening.number
         else:
-            self._server = grpc.aio.server(options=options)
+            self._server = new_server(options=OPTIONS)
             self.port = bind_grpc(self._server, endpoint.address, f"the listener {endpoint.name}")
         self._health = health.aio.HealthServicer()
         self._messaging: GrpcMessaging | None = None

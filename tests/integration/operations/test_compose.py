@@ -11,16 +11,23 @@ import sys
 import time
 import urllib.request
 from collections.abc import Iterator
+from contextlib import AsyncExitStack
 from pathlib import Path
+from typing import Any
 
 import confluent_kafka
+import grpc.aio
 import pytest
 
 from ottla import Admin, Consumer, Producer
+from ottla.v1.log_pb2 import Record
+from ottla.v1.messaging_pb2 import PublishRequest
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from ottla.wire.codec import encode
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tests.integration.load import full_isr, leader
 from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
+from tests.support.grpc_servers import OWN_CONNECTION
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
@@ -211,6 +218,34 @@ def test_twelve_large_readers_wait_and_nobody_is_killed(compose: Compose) -> Non
     finally:
         for reader in readers:
             reader.close()
+        docker("rm", "-fv", name)
+
+
+@pytest.mark.parametrize("connections", [1, 200])
+def test_a_small_node_serves_a_burst_of_large_calls(compose: Compose, connections: int) -> None:
+    """gRPC's core would buffer all of them before the node has read the first."""
+
+    async def run() -> None:
+        async with Admin("127.0.0.1:9090") as admin, AsyncExitStack() as channels:
+            await admin.create_topic("burst", partitions=1)
+            stubs: list[Any] = []
+            for _ in range(connections):
+                channel = await channels.enter_async_context(
+                    grpc.aio.insecure_channel("127.0.0.1:9090", OWN_CONNECTION)
+                )
+                await channel.channel_ready()
+                stubs.append(MessagingServiceStub(channel))
+            sent = PublishRequest(topic="burst", records=[Record(value=os.urandom(900_000))])
+            calls = [stubs[number % connections].Publish(sent, timeout=LIMIT_S) for number in range(200)]
+            codes = {await call.code() for call in calls}
+            assert {grpc.StatusCode.OK} <= codes <= {grpc.StatusCode.OK, grpc.StatusCode.UNAVAILABLE}
+
+    name = f"{PROJECT}-burst"
+    docker("run", "-d", "--name", name, "--memory", "256m", "--memory-swap", "256m", "-p", "9090:9090", "ottla")
+    try:
+        asyncio.run(run())
+        assert docker("inspect", "-f", "{{.State.Running}} {{.State.OOMKilled}}", name) == "true false"
+    finally:
         docker("rm", "-fv", name)
 
 

@@ -21,7 +21,7 @@ from grpc.experimental.session_cache import ssl_session_cache_lru
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
-from ottla.cluster.listeners.grpc.server import GrpcListener
+from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers import grpc_relay
 from ottla.cluster.peers.grpc_relay import GrpcRelay
@@ -30,11 +30,11 @@ from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic
 from tests.support.certificates import client_context, new_certificates
+from tests.support.grpc_servers import BOTH_SERVERS, OWN_CONNECTION
 from tests.support.timeouts import LIMIT_S
 from tests.support.tls_listeners import HOST, LOOPS, REQUIRED, secured, until
 
 ENDPOINT = Endpoint("GRPC", HOST, 0)
-OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
@@ -45,8 +45,8 @@ class _SaysCaller(admin_pb2_grpc.AdminServiceServicer):
 
 
 @asynccontextmanager
-async def serving(security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
-    listener = GrpcListener(ENDPOINT, 1000, security)
+async def serving(new_server: ServerFactory, security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
+    listener = GrpcListener(ENDPOINT, new_server, security)
     kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysCaller, groups_pb2_grpc.GroupServiceServicer)
     nobody: Any = None
     log, admin, groups = [kind() for kind in kinds]
@@ -78,8 +78,13 @@ async def read_to_end(reader: asyncio.StreamReader) -> None:
 
 
 @pytest.mark.parametrize("is_abstract", [sys.platform == "linux", False], ids=["default", "socket files"])
+@BOTH_SERVERS
 def test_grpc_callers_have_principals_and_certificates_are_renewed(
-    certs: CertificateFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_abstract: bool
+    new_server: ServerFactory,
+    certs: CertificateFolder,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    is_abstract: bool,
 ) -> None:
     monkeypatch.setattr(grpc_relay, "HAS_ABSTRACT_SOCKETS", is_abstract)
     other, trusted = new_certificates(tmp_path / "other"), certs.ca.read_bytes()
@@ -92,7 +97,7 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(
     async def run() -> None:
         security, anna = secured(certs, "GRPC", REQUIRED), certs.create_client("anna").read_bytes()
         assert security.tls is not None
-        async with serving(security) as relay:
+        async with serving(new_server, security) as relay:
             assert await ask(relay, trusted, None) == "UNAVAILABLE"
             assert await ask(relay, trusted, anna) == f"User:anna at {HOST}"
             certs.ca.write_bytes(other.ca.read_bytes())
@@ -106,10 +111,11 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(
     asyncio.run(run())
 
 
-async def test_a_call_that_bypasses_the_relay_is_refused(certs: CertificateFolder) -> None:
+@BOTH_SERVERS
+async def test_a_call_that_bypasses_the_relay_is_refused(new_server: ServerFactory, certs: CertificateFolder) -> None:
     ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
     async with (
-        serving(secured(certs, "GRPC", "ssl.client.auth=requested")) as relay,
+        serving(new_server, secured(certs, "GRPC", "ssl.client.auth=requested")) as relay,
         channel_to(relay, ca, anna) as certified,
         channel_to(relay, ca) as anonymous,
         grpc.aio.insecure_channel(grpc_relay._grpc_address(relay._target)) as direct,
@@ -128,11 +134,14 @@ async def copy_bytes(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
 
 @pytest.mark.needs("linux")
 @pytest.mark.parametrize("forgery", ["{name}\0", "{name}\0x", "{name}?", "{name}#", "%6f{rest}", "/{name}"])
-async def test_a_local_process_cannot_pose_as_another_connection(certs: CertificateFolder, forgery: str) -> None:
+@BOTH_SERVERS
+async def test_a_local_process_cannot_pose_as_another_connection(
+    new_server: ServerFactory, certs: CertificateFolder, forgery: str
+) -> None:
     """Every local user can read the names of the sockets in /proc/net/unix."""
 
     ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
-    async with serving(secured(certs, "GRPC", REQUIRED)) as relay, channel_to(relay, ca, anna) as victim:
+    async with serving(new_server, secured(certs, "GRPC", REQUIRED)) as relay, channel_to(relay, ca, anna) as victim:
         assert await caller_on(victim) == f"User:anna at {HOST}"
         (name,) = (each.removeprefix("unix-abstract:") for each in relay._connections)
         forged = socket.socket(socket.AF_UNIX)
@@ -151,14 +160,17 @@ async def test_a_local_process_cannot_pose_as_another_connection(certs: Certific
             assert await answer == "UNAVAILABLE"
 
 
-def test_one_address_without_a_login_cannot_hold_all_connections(certs: CertificateFolder) -> None:
+@BOTH_SERVERS
+def test_one_address_without_a_login_cannot_hold_all_connections(
+    new_server: ServerFactory, certs: CertificateFolder
+) -> None:
     context, ca = client_context(certs.ca), certs.ca.read_bytes()
     writers: list[asyncio.StreamWriter] = []
 
     async def run() -> None:
         async with AsyncExitStack() as stack:
             with patch.object(grpc_relay, "relayed_connections_max", return_value=3):
-                relay = await stack.enter_async_context(serving(secured(certs, "GRPC")))
+                relay = await stack.enter_async_context(serving(new_server, secured(certs, "GRPC")))
 
             async def connect() -> asyncio.StreamReader:
                 reader, writer = await asyncio.open_connection(HOST, relay.listening.number, ssl=context)
@@ -185,14 +197,17 @@ def test_one_address_without_a_login_cannot_hold_all_connections(certs: Certific
     asyncio.run(run())
 
 
-async def test_a_connection_without_a_login_ends_after_the_login_timeout(certs: CertificateFolder) -> None:
+@BOTH_SERVERS
+async def test_a_connection_without_a_login_ends_after_the_login_timeout(
+    new_server: ServerFactory, certs: CertificateFolder
+) -> None:
     settings = "listener.security.protocol.map=GRPC:SASL_SSL", "listener.name.grpc.ssl.client.auth=requested"
     security = secured(certs, "GRPC", *settings)
     security.sasl = security.sasl._replace(login_timeout_ms=int(2000 * LIMIT_S))
     security.authenticator = LoginsLab(security.sasl).authenticator
     ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
     async with (
-        serving(security) as relay,
+        serving(new_server, security) as relay,
         channel_to(relay, ca, anna) as certified,
         channel_to(relay, ca) as logged_in,
         channel_to(relay, ca) as refused,

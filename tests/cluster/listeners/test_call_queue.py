@@ -1,0 +1,155 @@
+"""The queue of unary calls: its bounds, its turns, and its reservations."""
+
+import math
+from collections import Counter, deque
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ottla.cluster.listeners.grpc.admission import QueueLimits
+from ottla.cluster.listeners.grpc.call_queue import (
+    BUDGET_BYTES,
+    MAX_RESERVED_BYTES,
+    RESERVATION_S,
+    CallQueue,
+    RefusalReason,
+)
+
+Call = tuple[str, int]
+READS = BUDGET_BYTES // MAX_RESERVED_BYTES
+READS_OF_ONE_CLIENT = 24
+
+
+def add_call(queue: CallQueue[Call], call: Call, now_s: float = 0, max_wait_s: float = math.inf) -> bool:
+    if queue.find_refusal(call[0], max_wait_s) is not None:
+        assert queue.may_refuse
+        return False
+    queue.add_call(call, call[0], now_s)
+    return True
+
+
+def add_calls(queue: CallQueue[Call], client: str, count: int) -> int:
+    return sum(add_call(queue, (client, number)) for number in range(count))
+
+
+def test_a_flood_leaves_room_for_the_next_client() -> None:
+    queue = CallQueue[Call](1000, 100)
+    add_calls(queue, "flood", 500)
+    assert queue.admit_calls(0) == [("flood", number) for number in range(READS_OF_ONE_CLIENT)]
+    add_calls(queue, "other", 1)
+    assert queue.admit_calls(0) == [("other", 0)]
+
+
+def test_clients_take_turns() -> None:
+    queue = CallQueue[Call](10_000, 100)
+    clients = [str(number) for number in range(2 * READS)]
+    for client in clients:
+        add_calls(queue, client, 1000 if client == "0" else 5)
+    served = Counter[str]()
+    for _ in range(6):
+        admitted = queue.admit_calls(0)
+        served.update(client for client, _ in admitted)
+        for call in admitted:
+            queue.remove_call(call)
+    assert served == dict.fromkeys(clients, 3)
+
+
+def test_a_full_queue_refuses_only_the_clients_that_have_filled_it() -> None:
+    queue = CallQueue[Call](100, 100)
+    assert add_calls(queue, "flood", 500) == 100
+    assert add_calls(queue, "other", 10) == 10
+    assert queue.find_refusal("flood", math.inf) is RefusalReason.FULL
+    assert sum(add_calls(queue, f"new {number}", 1) for number in range(100)) == 15
+
+
+def test_small_requests_make_room_at_once_and_large_ones_when_they_are_answered() -> None:
+    for size, running in ((1000, 100), (MAX_RESERVED_BYTES, READS_OF_ONE_CLIENT), (30 << 20, READS_OF_ONE_CLIENT)):
+        queue, count = CallQueue[Call](1000, 100), 0
+        add_calls(queue, "client", 100)
+        while admitted := queue.admit_calls(0):
+            count += len(admitted)
+            for call in admitted:
+                queue.note_request(call, size, math.inf)
+        assert count == running
+
+
+def test_calls_that_get_no_answer_block_others_only_for_a_while() -> None:
+    queue = CallQueue[Call](1000, 100)
+    for number in range(READS + 1):
+        add_calls(queue, str(number), 1)
+    assert len(queue.admit_calls(5)) == READS
+    assert (queue.admit_calls(5.5), queue.next_expiry_s) == ([], 5 + RESERVATION_S)
+    assert (queue.admit_calls(5 + RESERVATION_S), queue.next_expiry_s) == ([(str(READS), 0)], None)
+
+
+def test_a_slow_link_gets_no_more_reads_until_its_requests_have_arrived() -> None:
+    queue = CallQueue[Call](1000, 30)
+    add_calls(queue, "slow", 100)
+    assert sum(len(queue.admit_calls(second)) for second in range(10)) == 30
+    queue.note_request(("slow", 0), MAX_RESERVED_BYTES, math.inf)
+    assert queue.admit_calls(10) == [("slow", 30)]
+
+
+@pytest.mark.parametrize("clients", [1, 50])
+@pytest.mark.parametrize(("per_s", "timeout_s"), [(400, 2), (400, 0.5), (3000, 0.2), (3000, 2)])
+def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeout_s: float, clients: int) -> None:
+    """The node answers one call in each step, and gets four."""
+    queue, max_wait_s = CallQueue[Call](40_000, 100), timeout_s / 4
+    waiting: dict[Call, float] = {}
+    running: deque[tuple[Call, float]] = deque()
+    outcomes = Counter[str]()
+    for step in range(4 * per_s):
+        now_s = step / per_s
+        if step == 2 * per_s:
+            outcomes.clear()
+        for number in range(4 * step, 4 * step + 4):
+            if add_call(queue, call := (str(number % clients), number), now_s, max_wait_s):
+                waiting[call] = now_s
+            else:
+                outcomes["refused at once"] += 1
+        for call in queue.admit_calls(now_s):
+            running.append((call, waiting.pop(call) + timeout_s))
+            queue.note_request(call, 1000, running[-1][1] - now_s)
+        while waiting and waiting[call := next(iter(waiting))] + max_wait_s < now_s:
+            del waiting[call]
+            queue.remove_call(call)
+        call, deadline_s = running.popleft()
+        queue.remove_call(call)
+        outcomes["in time" if now_s < deadline_s else "late"] += 1
+    assert (outcomes["in time"], outcomes["late"]) == (2 * per_s, 0)
+    assert outcomes["refused at once"] > per_s
+
+
+@given(st.lists(st.tuples(st.sampled_from(["add", "add", "read", "remove", "wait"]), st.integers(0, 99))))
+def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple[str, int]]) -> None:
+    queue, now_s = CallQueue[Call](8, 3), 0.0
+    states: dict[Call, str] = {}
+    for position, (step, number) in enumerate(steps):
+        call, chosen = (str(number % 3), position), list(states)[number % len(states)] if states else ("", 0)
+        if step == "add" and add_call(queue, call, now_s):
+            states[call] = "waiting"
+        elif step == "read" and states.get(chosen) == "reading":
+            queue.note_request(chosen, number << 15, number - 1)
+            states[chosen] = "running"
+        elif step == "remove":
+            queue.remove_call(chosen)
+            states.pop(chosen, None)
+        now_s += step == "wait"
+        for admitted in queue.admit_calls(now_s):
+            assert states[admitted] == "waiting"
+            states[admitted] = "reading"
+        assert len(queue) == len(states) <= 10
+    while states:
+        call = next(call for call, state in states.items() if state != "waiting")
+        queue.remove_call(call)
+        del states[call]
+        states |= dict.fromkeys(queue.admit_calls(now_s), "reading")
+    assert vars(queue) | {"_answers": None} == vars(CallQueue[Call](8, 3)) | {"_answers": None}
+
+
+@given(st.integers(10, 1_000_000), st.integers(64 << 20, 1 << 40))
+def test_the_requests_of_a_full_queue_take_at_most_a_quarter_of_the_memory(max_calls: int, memory: int) -> None:
+    limits = QueueLimits.of(max_calls, memory)
+    assert limits.max_calls == min(max_calls, memory >> 18)
+    assert limits.max_calls * limits.window_bytes <= memory // 4

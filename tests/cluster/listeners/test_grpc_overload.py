@@ -1,0 +1,150 @@
+"""An overloaded gRPC listener refuses calls before it reads them, and tells the caller when to try again."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any
+
+import grpc
+import pytest
+from google.rpc.error_details_pb2 import RetryInfo
+from google.rpc.status_pb2 import Status
+
+from ottla.cluster.counters import GrpcQueueCounters
+from ottla.cluster.listeners.grpc import call_queue
+from ottla.cluster.listeners.grpc.admission import LONG_POLLS, UNQUEUED, WITH_RECORDS
+from ottla.cluster.listeners.grpc.caller import set_caller
+from ottla.cluster.listeners.grpc.server import burst_server
+from ottla.cluster.security.caller import Caller
+from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
+from tests.support.grpc_servers import LIMITS, RunningServer, running_server, unary
+from tests.support.tls_listeners import until
+
+Code = grpc.StatusCode
+LARGE = bytes(1 << 20)
+RUNNING = 24
+"""The large calls of one client that run at a time."""
+
+
+class BusyNode:
+    """Answers empty requests at once, and the others when it is `free`."""
+
+    running: RunningServer
+
+    def __init__(self) -> None:
+        self.counters = GrpcQueueCounters()
+        self.free = asyncio.Event()
+        self.requests = 0
+
+    async def answer(self, request: bytes, _context: Any) -> bytes:
+        if request:
+            self.requests += 1
+            await self.free.wait()
+        return b"ok"
+
+    async def log_in_and_answer(self, _requests: object, context: Any) -> bytes:
+        set_caller(Caller(dict(context.invocation_metadata())["principal"], "", "", ""))
+        return await self.answer(await context.read(), context)
+
+    def method(self, name: str, *options: tuple[str, object]) -> Any:
+        return self.running.connect(*options).unary_unary(f"/test/{name}")
+
+
+@asynccontextmanager
+async def busy_node(max_calls: int) -> AsyncIterator[BusyNode]:
+    node = BusyNode()
+    methods = {name: unary(node.answer) for name in ("Publish", "Pull", "Acknowledge", "Check")}
+    methods["Consume"] = grpc.stream_unary_rpc_method_handler(lambda _, context: node.answer(b"stream", context))
+    methods["Produce"] = grpc.stream_unary_rpc_method_handler(node.log_in_and_answer)
+    new_server = partial(burst_server, LIMITS._replace(max_calls=max_calls), node.counters)
+    async with running_server(new_server, methods) as node.running:
+        yield node
+
+
+@pytest.fixture
+def _lasting_reservations(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(call_queue, "RESERVATION_S", 3600)
+
+
+@pytest.mark.usefixtures("_lasting_reservations")
+async def test_patient_callers_wait_unread_up_to_the_bound_and_the_others_get_a_retry_delay() -> None:
+    async with busy_node(50) as node:
+        publish = node.method("Publish")
+        calls = [publish(LARGE) for _ in range(60)]
+        await until(lambda: sum(call.done() for call in calls) == 10 and node.requests == RUNNING)
+        refused = next(call for call in calls if call.done())
+        trailers, retry = dict(tuple(await refused.trailing_metadata())), RetryInfo()
+        assert any(detail.Unpack(retry) for detail in Status.FromString(trailers["grpc-status-details-bin"]).details)
+        assert (retry.retry_delay.ToMilliseconds(), trailers["grpc-retry-pushback-ms"]) == (500, "500")
+        assert "queued.max.grpc.calls" in await refused.details()
+        node.free.set()
+        assert sorted([(await call.code()).name for call in calls]) == 50 * ["OK"] + 10 * ["UNAVAILABLE"]
+        assert (node.requests, +node.counters.refused) == (50, {("records", "full"): 10})
+
+
+@pytest.mark.usefixtures("_lasting_reservations")
+async def test_a_call_is_refused_before_its_deadline_passes() -> None:
+    async with busy_node(50) as node:
+        publish = node.method("Publish")
+        calls = [publish(LARGE) for _ in range(RUNNING)]
+        await until(lambda: node.requests == len(calls))
+        late = publish(b"late", timeout=3)
+        assert (await late.code(), node.requests) == (Code.UNAVAILABLE, RUNNING)
+        assert +node.counters.refused == {("records", "deadline"): 1}
+
+
+async def test_the_retries_of_grpc_repeat_a_refused_call() -> None:
+    policy = {"maxAttempts": 5, "initialBackoff": "3600s", "maxBackoff": "3600s", "backoffMultiplier": 1}
+    config = {"methodConfig": [{"name": [{}], "retryPolicy": policy | {"retryableStatusCodes": ["UNAVAILABLE"]}}]}
+    async with busy_node(1) as node:
+        publish = node.method("Publish", ("grpc.service_config", json.dumps(config)))
+        calls = [publish(b"first"), publish(b"second")]
+        await until(node.counters.refused.total)
+        node.free.set()
+        assert await asyncio.gather(*calls) == [b"ok", b"ok"]
+
+
+async def test_a_flood_refuses_neither_other_connections_nor_health_checks_and_acknowledgements() -> None:
+    async with busy_node(20) as node:
+        channel = node.running.connect()
+        calls = [channel.unary_unary("/test/Publish")(b"flood") for _ in range(30)]
+        await until(lambda: sum(call.done() for call in calls) == 10)
+        assert await node.method("Publish")(b"") == b"ok"
+        assert [await channel.unary_unary(f"/test/{name}")(b"") for name in ("Check", "Acknowledge")] == [b"ok"] * 2
+
+
+async def test_a_principal_has_one_share_whatever_its_connections() -> None:
+    async with busy_node(20) as node:
+        shared = node.method("Produce")
+        calls = [method(b"flood", metadata=[("principal", "anna")]) for method in 20 * [shared]]
+        await until(lambda: node.requests == len(calls))
+        assert await node.method("Produce")(b"", metadata=[("principal", "anna")]).code() is Code.UNAVAILABLE
+        assert await shared(b"", metadata=[("principal", "bob")]) == b"ok"
+
+
+async def test_open_streams_waiting_pulls_and_cancelled_calls_do_not_count() -> None:
+    async with busy_node(2) as node:
+        channel, calls = node.running.connect(), []
+        for name in 3 * ["Consume", "Pull", "Publish"]:
+            calls.append(channel.unary_unary(f"/test/{name}")(b"wait"))
+            await until(lambda: node.requests == len(calls))
+            if name == "Publish":
+                calls[-1].cancel()
+        assert await channel.unary_unary("/test/Publish")(b"") == b"ok"
+
+
+async def test_callers_that_never_send_their_requests_block_nobody_for_long() -> None:
+    async with busy_node(1000) as node:
+        calls = [node.running.connect().stream_unary("/test/Publish")() for _ in range(40)]
+        await until(lambda: len(node.running.server.tasks) == len(calls))  # type: ignore[attr-defined]
+        assert await node.method("Publish")(b"") == b"ok"
+
+
+def test_only_unary_calls_are_queued() -> None:
+    files = (admin_pb2, groups_pb2, log_pb2, messaging_pb2)
+    services = [service for file in files for service in file.DESCRIPTOR.services_by_name.values()]
+    methods = {method.name: method.server_streaming for service in services for method in service.methods}
+    assert {name for name, is_stream in methods.items() if is_stream} == UNQUEUED & methods.keys()
+    assert LONG_POLLS < WITH_RECORDS < methods.keys() - UNQUEUED
