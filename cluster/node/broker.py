@@ -441,7 +441,9 @@ class Broker:
         self.pulls = PullService(
             self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc, self.authorizer
         )
-        self.retry_log_deleter = RetryLogDeleter(dependencies, self.coordinators, self.admin)
+        self.retry_log_deleter = RetryLogDeleter(
+            dependencies, self.coordinators, self.admin, self.leaderless.wait_until_applied
+        )
         self.groups.retry_logs = self.retry_log_deleter
         self.member_notifier = MemberNotifier(self.coordinators, self.deliveries, self.rpc)
 

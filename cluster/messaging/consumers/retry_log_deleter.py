@@ -4,14 +4,14 @@ Nothing is stored about a deletion: each coordinator looks for retry logs withou
 crash has interrupted. Three rules make sure that no record waits in a log when it is deleted:
 
 - A closing claim in each partition fences all earlier writers. The log is read up to it.
-- From before that claim until the outcome of the deletion is known, this node lets no member join the group. Only a
+- From before that claim until the log's replicas know the outcome, this node lets no member join the group. Only a
   member can commit an offset beyond a record that it has copied to the log.
 - The controller deletes the log by its id, and only while this node is still the coordinator.
 """
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from uuid import UUID
@@ -79,7 +79,15 @@ class _KnownLog:
 class RetryLogDeleter:
     """Deletes retry logs in which nothing waits; implements `RetryLogDeletion`."""
 
-    def __init__(self, node: ConsumerDependencies, coordinators: Coordinators, admin: AdminService) -> None:
+    def __init__(
+        self,
+        node: ConsumerDependencies,
+        coordinators: Coordinators,
+        admin: AdminService,
+        wait_until_applied: Callable[[Collection[int]], Awaitable[None]],
+    ) -> None:
+        """`wait_until_applied` returns when no serving node of those given has older metadata than this one."""
+        self._wait_until_applied = wait_until_applied
         self._node = node
         self._coordinators = coordinators
         self._admin = admin
@@ -221,6 +229,8 @@ class RetryLogDeleter:
                 if reason := await reader.keep_reason(await self._admin.latest_image()):
                     return reason
             await self._send_until_decided(request)
+            # An app of 0.1.0 names no topic id, so replicas that have missed the deletion would accept its records.
+            await self._wait_until_applied({node for part in topic.partitions.values() for node in part.replicas})
         if topic.topic_id in self._admin.image.topics_by_id:
             return KeepReason.NOT_CHECKED
         log.info("retry log deleted: its group no longer exists", topic=topic.name)

@@ -28,6 +28,7 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL, RestoreState
 from ottla.kraft.metadata.requests import DeleteRetryLog, UpdateMetadataLevel
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.retries import topic_names
 from ottla.retries.core.retry_log_records import CLOSING, RetryLogRecord, RetryRecordType, read
@@ -290,6 +291,25 @@ async def test_a_member_that_joins_during_the_deletion_gets_a_new_log(monkeypatc
             await asyncio.sleep(15)
             await lab.until_copied()
         assert CLOSING not in [mark.how for mark in await lab.marks()]
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_no_member_joins_while_a_replica_may_serve_the_deleted_log(is_killed: bool) -> None:
+    async with running() as lab:
+        await lab.run_app()
+        behind = next(broker for broker in lab.cluster.brokers() if broker.node_id != lab.coordinator)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(behind.leaderless, "_metadata", MetadataCache(behind.image))
+            await lab.admin.delete_group(GROUP)
+            await lab.until_deleted()
+            async with asyncio.TaskGroup() as tasks:
+                joining = tasks.create_task(lab.run_app())
+                await asyncio.sleep(10)
+                assert not joining.done()
+                if is_killed:
+                    await lab.cluster.kill(behind.node_id)
+                else:
+                    patch.undo()
 
 
 async def test_the_late_request_of_a_former_coordinator_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
