@@ -130,7 +130,7 @@ def _refused_calls(facts: NodeSnapshot) -> Family:
     return Family(
         "ottla_grpc_refused_calls_total",
         MetricKind.COUNTER,
-        "gRPC calls that were refused because of overload: their queue was full, or their deadline too near.",
+        "gRPC calls that were refused because of overload, by their queue and the reason.",
         [Sample(labels(queue=queue, reason=reason), count) for (queue, reason), count in facts.refused_calls],
     )
 

@@ -223,7 +223,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             ge=10,
             le=1_000_000,
             description="How many unary calls may be unanswered in each queue of a gRPC listener. Further ones get "
-            "UNAVAILABLE. Capped at one call for each 256 KiB of the node's memory.",
+            "UNAVAILABLE. A node with less than 10 GB of memory allows one for each 256 KiB.",
         ),
     ] = 40_000
     grpc_burst_server_enable: Annotated[

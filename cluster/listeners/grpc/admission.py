@@ -5,7 +5,7 @@ A call joins its queue when it first reads. That is after its login, so the queu
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import NamedTuple
 
 import grpc
@@ -14,24 +14,29 @@ from grpc_status.rpc_status import to_status
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.listeners.grpc.bounds import STREAMS
-from ottla.cluster.listeners.grpc.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
+from ottla.cluster.listeners.grpc.call_queue import BUDGET_BYTES, MAX_RESERVED_BYTES, CallQueue, RefusalReason
 from ottla.cluster.listeners.grpc.caller import Context, client_of
 from ottla.cluster.listeners.grpc.errors import status_of
 from ottla.errors import ErrorCode, OttlaError
 
-UNQUEUED = frozenset((*STREAMS, "WatchMember", "Watch", "ServerReflectionInfo"))
+UNQUEUED = frozenset((*STREAMS, "WatchMember", "ServerReflectionInfo", "Watch", "Check"))
+"""Streams, and the health check: it is answered at once, and a refusal could get the node restarted."""
 LONG_POLLS = frozenset(("Pull", "Fetch"))
 """These calls leave the queue once they are read, because they may then wait for records."""
 WITH_RECORDS = LONG_POLLS | {"Publish", "PublishAtomic", "Produce"}
-"""These calls have a queue of their own, so that health checks, administration and acknowledgements pass them."""
+"""These calls have a queue of their own, so that administration and acknowledgements pass them."""
 SERVICE_FRACTION, SERVICE_MAX_S = 0.75, 5.0
 """A call stops waiting when this part of its time is left, or this many seconds if that is less."""
+MAX_TIMER_S = 60.0
+"""A call that may wait for longer gets no timer, because the timer would outlive it by that long."""
 REFUSALS_PER_TICK = 500
 PUSHBACK_KEY = "grpc-retry-pushback-ms"
 """gRPC's own retries wait this long (gRFC A6)."""
 MEMORY_DIVISOR = 4
 """The requests of waiting calls may take a quarter of the node's memory."""
 MIN_WINDOW_BYTES, MAX_WINDOW_BYTES = 64 << 10, 4 << 20
+USUAL_CALLS = 40_000
+"""The window grows only on nodes that have memory for more unread calls than these."""
 
 
 class OverloadedError(OttlaError):
@@ -61,6 +66,7 @@ class RefusalStatus(NamedTuple):
 STATUSES = {
     RefusalReason.FULL: RefusalStatus.of("its queue is full (queued.max.grpc.calls)"),
     RefusalReason.DEADLINE: RefusalStatus.of("cannot serve this call before its deadline"),
+    RefusalReason.SLOW_REQUEST: RefusalStatus.of("has no memory for more requests that arrive as slowly as this one"),
 }
 
 
@@ -70,17 +76,18 @@ class QueueLimits(NamedTuple):
     max_calls: int
     window_bytes: int
     """HTTP/2's initial window: gRPC buffers this much of each call before the node reads it."""
-    max_reading: int
+    max_pending_calls: int
+    """The calls that wait in gRPC's core, during a burst or while the event loop is blocked. It cancels others."""
+    max_slow_requests: int
 
     @classmethod
     def of(cls, max_calls: int, memory: int) -> "QueueLimits":
         """Return the limits for the setting `queued.max.grpc.calls`, on a node with `memory` bytes."""
         unread_bytes = memory // MEMORY_DIVISOR
-        return cls(
-            max(1, min(max_calls, unread_bytes // MIN_WINDOW_BYTES)),
-            min(max(unread_bytes // max_calls, MIN_WINDOW_BYTES), MAX_WINDOW_BYTES),
-            max(1, unread_bytes // (4 * MAX_RESERVED_BYTES)),
-        )
+        window_bytes = min(max(unread_bytes // USUAL_CALLS, MIN_WINDOW_BYTES), MAX_WINDOW_BYTES)
+        windows = unread_bytes // window_bytes
+        slow_bytes = max(unread_bytes // 2, BUDGET_BYTES)
+        return cls(min(max_calls, windows), window_bytes, windows, slow_bytes // MAX_RESERVED_BYTES)
 
 
 class Admission:
@@ -101,22 +108,29 @@ class _TimedQueue:
     """Gives a CallQueue its time, and wakes the calls that it admits."""
 
     def __init__(self, name: str, limits: QueueLimits, counters: GrpcQueueCounters) -> None:
-        self.calls = CallQueue[Ticket](limits.max_calls, limits.max_reading)
+        self.calls = CallQueue[Ticket](limits.max_calls, limits.max_slow_requests)
         self.loop = asyncio.get_running_loop()
         self.deadlines = CoarseTimers(REFUSALS_PER_TICK)
         self._name = name
         self._counters = counters
         self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = math.inf
         counters.refused.update({(name, reason): 0 for reason in RefusalReason})
 
     def admit_calls(self) -> None:
-        for ticket in self.calls.admit_calls(self.loop.time()):
-            ticket.end_wait(is_admitted=True)
-        if self._timer is None and (expiry_s := self.calls.next_expiry_s) is not None:
-            self._timer = self.loop.call_at(expiry_s, self._on_expiry)
+        admitted, too_slow = self.calls.admit_calls(self.loop.time())
+        for ticket in admitted:
+            ticket.wake_call(None)
+        for ticket in too_slow:
+            ticket.wake_call(RefusalReason.SLOW_REQUEST)
+        expiry_s = self.calls.next_expiry_s
+        if expiry_s is not None and expiry_s < self._timer_s:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer, self._timer_s = self.loop.call_at(expiry_s, self._on_expiry), expiry_s
 
     def _on_expiry(self) -> None:
-        self._timer = None
+        self._timer, self._timer_s = None, math.inf
         self.admit_calls()
 
     def count_refusal(self, reason: RefusalReason) -> RefusalStatus:
@@ -127,13 +141,14 @@ class _TimedQueue:
 class Ticket:
     """One call's place in its queue."""
 
-    __slots__ = ("_is_long_poll", "_queue", "_turn")
+    __slots__ = ("_is_long_poll", "_queue", "_refusal", "_waiter")
 
     def __init__(self, queue: _TimedQueue, is_long_poll: bool) -> None:
         self._queue = queue
         self._is_long_poll = is_long_poll
-        self._turn: asyncio.Future[bool] | None = None
-        """Whether the call was admitted or has waited for too long. None unless it has joined the queue."""
+        self._waiter: asyncio.Future[bytes | None] | None = None
+        """What the call waits for: its turn, and then its request. None unless it has joined the queue."""
+        self._refusal: RefusalReason | None = None
 
     def check_room(self, context: Context) -> RefusalStatus | None:
         """Return the status with which the call must end now; None if it may wait."""
@@ -142,45 +157,49 @@ class Ticket:
             return self._queue.count_refusal(reason)
         return None
 
-    async def read_in_turn(self, context: Context, receive: Callable[[], Awaitable[bytes | None]]) -> bytes | None:
+    async def read_in_turn(self, context: Context, receive: Callable[[], asyncio.Future[bytes | None]]) -> bytes | None:
         """Return the call's request when it is its turn, or abort the call."""
         if refusal := self.check_room(context):
             await context.abort(*refusal)
         queue, left_s = self._queue, _left_s(context)
-        now_s = queue.loop.time()
-        turn = self._turn = queue.loop.create_future()
-        queue.calls.add_call(self, client_of(context), now_s)
+        now_s, max_wait_s = queue.loop.time(), _max_wait_s(left_s)
+        turn = self._waiter = queue.loop.create_future()
+        queue.calls.add_call(self, client_of(context), context.peer(), now_s)
         queue.admit_calls()
-        timer = {} if turn.done() or left_s == math.inf else queue.deadlines.add(self, now_s, _max_wait_s(left_s))
+        timer = {} if turn.done() or max_wait_s > MAX_TIMER_S else queue.deadlines.add(self, now_s, max_wait_s)
         try:
-            is_admitted = await turn
+            request = await turn
         finally:
             timer.pop(self, None)
-        if not is_admitted:
-            await context.abort(*queue.count_refusal(RefusalReason.DEADLINE))
-        request = await receive()
+        if self._refusal is None:
+            self._waiter = receive()
+            request = await self._waiter
+            # That future would keep the request's bytes until the call ends.
+            self._waiter = turn
+        if self._refusal is not None:
+            await context.abort(*queue.count_refusal(self._refusal))
         if request is None or self._is_long_poll:
             queue.calls.remove_call(self)
         else:
-            queue.calls.note_request(self, len(request), now_s + left_s - queue.loop.time())
+            queue.calls.note_request(self, len(request), queue.loop.time(), now_s + left_s)
         queue.admit_calls()
         return request
 
     def on_timeout(self) -> None:
         """Give up waiting, unless the call was admitted just now."""
-        if self.end_wait(is_admitted=False):
+        if self._waiter is not None and not self._waiter.done():
             self._queue.calls.remove_call(self)
+            self.wake_call(RefusalReason.DEADLINE)
 
-    def end_wait(self, *, is_admitted: bool) -> bool:
-        """Wake the call. Returns False if it no longer waits."""
-        if self._turn is None or self._turn.done():
-            return False
-        self._turn.set_result(is_admitted)
-        return True
+    def wake_call(self, refusal: RefusalReason | None) -> None:
+        """Let the call read its request, or end with a refusal."""
+        self._refusal = refusal
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
 
     def leave_queue(self) -> None:
         """Make room for other calls, because this one is answered or cancelled."""
-        if self._turn is not None:
+        if self._waiter is not None:
             self._queue.calls.remove_call(self)
             self._queue.admit_calls()
 

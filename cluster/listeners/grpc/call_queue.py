@@ -1,29 +1,33 @@
 """Decides when a node reads the request of a unary call, so that overload stays in a queue that the node can see. Pure.
 
-A call is WAITING, then READING, then RUNNING. A waiting call costs little, because its request is still with gRPC.
+    WAITING ──► READING ──► RUNNING
+                   └► SLOW ───┘
+
+A waiting call costs little, because its request is still with gRPC. Clients take turns, and so do the connections of a
+client. A call that would wait for too long is refused at once, which costs less than letting it wait first.
 
 An admitted call *reserves* a part of `BUDGET_BYTES`: 1 MiB while the size of its request is unknown, and then that
-size. So at most 32 requests are read at a time, whatever the load, and the node finishes earlier calls in between. If
-the event loop or the disks fall behind, reservations end more slowly, and further calls wait.
+size. So at most 32 reads begin at a time, whatever the load, and the node finishes earlier calls in between. If the
+event loop or the disks fall behind, reservations end more slowly, and further calls wait. No client may reserve more
+than three times what remains free, so a flood leaves room for others.
 
 The more calls run, the longer each takes (Little's law). So a call with little time left reserves more than its size:
 so much that only as many run as the node answers in good time, at its present rate.
 
-A reservation ends after `RESERVATION_S` at the latest. Otherwise the calls for a partition that cannot commit, or those
-of a frozen client, would block all others.
-
-Clients take turns, and none may reserve more than three times what remains free. So a flood leaves room for others.
-
-A call that would wait for too long is refused at once, which costs less than letting it wait first.
+Reservations expire. Otherwise the calls for a partition that cannot commit, or those of a frozen client, would block
+all others. A request that has not arrived by then is SLOW. It may still take memory, so their number is limited.
 """
 
 import enum
 from collections import OrderedDict
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 BUDGET_BYTES = 32 << 20
 MIN_RESERVED_BYTES, MAX_RESERVED_BYTES = 16 << 10, 1 << 20
-RESERVATION_S = 1.0
+READING_S, RUNNING_S = 0.1, 1.0
+"""How long a reservation lasts in these states."""
+STALLED_S = 10.0
+"""A request that has been slow for this long is the first to be refused."""
 MAX_SHARE_OF_FREE = 3
 LATENCY_FRACTION = 0.6
 """The calls that fill the budget take this part of the time that they have left."""
@@ -39,40 +43,61 @@ T = TypeVar("T")
 
 
 class RefusalReason(enum.StrEnum):
-    """Why a call does not get its turn."""
+    """Why a call is not served."""
 
     FULL = "full"
     DEADLINE = "deadline"
+    SLOW_REQUEST = "slow_request"
+
+
+class Decisions(NamedTuple, Generic[T]):
+    """The calls whose requests may be read now, and the slow ones that were removed from the queue."""
+
+    admitted: list[T]
+    too_slow: list[T]
 
 
 class _State(enum.Enum):
     WAITING = enum.auto()
     READING = enum.auto()
+    SLOW = enum.auto()
     RUNNING = enum.auto()
 
 
 class _Client(Generic[T]):
-    __slots__ = ("calls", "last_place", "last_wait_s", "name", "reading", "reserved_bytes", "waiting")
+    __slots__ = ("calls", "connections", "last_place", "last_wait_s", "name", "reserved_bytes", "turns", "waiting")
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.waiting: OrderedDict[T, None] = OrderedDict()
-        self.calls = self.reading = self.reserved_bytes = 0
+        self.connections: dict[str, _Connection[T]] = {}
+        self.turns: OrderedDict[_Connection[T], None] = OrderedDict()
+        """The connections with waiting calls; the first one is next."""
+        self.calls = self.waiting = self.reserved_bytes = 0
         self.last_place, self.last_wait_s = 1, 0.0
         """At which place the last admitted call began to wait, and how long it waited."""
 
     @property
     def expected_wait_s(self) -> float:
-        return self.last_wait_s * min(len(self.waiting) / self.last_place, MAX_WAIT_GROWTH)
+        return self.last_wait_s * min(self.waiting / self.last_place, MAX_WAIT_GROWTH)
+
+
+class _Connection(Generic[T]):
+    __slots__ = ("calls", "name", "slow_requests", "waiting")
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.waiting: OrderedDict[T, None] = OrderedDict()
+        self.calls = self.slow_requests = 0
 
 
 class _Entry(Generic[T]):
-    __slots__ = ("arrived_s", "client", "place", "reserved_bytes", "state")
+    __slots__ = ("arrived_s", "client", "connection", "place", "reserved_bytes", "state")
 
-    def __init__(self, client: _Client[T], arrived_s: float) -> None:
+    def __init__(self, client: _Client[T], connection: _Connection[T], arrived_s: float) -> None:
         self.client = client
+        self.connection = connection
         self.arrived_s = arrived_s
-        self.place = len(client.waiting) + 1
+        self.place = client.waiting + 1
         self.state = _State.WAITING
         self.reserved_bytes = 0
 
@@ -95,16 +120,18 @@ class _AnswerRate:
 class CallQueue(Generic[T]):
     """The unanswered calls of one queue. Call `admit_calls` after each change, and at `next_expiry_s`."""
 
-    def __init__(self, max_calls: int, max_reading: int) -> None:
-        """One client may have `max_reading` requests that are still arriving, for example over a slow link."""
+    def __init__(self, max_calls: int, max_slow_requests: int) -> None:
+        """A connection that has a quarter of `max_slow_requests` must wait for them, so that none is refused."""
         self._max_calls = max_calls
-        self._max_reading = max_reading
+        self._max_slow_requests = max_slow_requests
         self._entries: dict[T, _Entry[T]] = {}
         self._clients: dict[str, _Client[T]] = {}
         self._turns: OrderedDict[_Client[T], None] = OrderedDict()
         """The clients with waiting calls; the first one is next."""
-        self._expiries_s: OrderedDict[_Entry[T], float] = OrderedDict()
-        """When the reservations end, earliest first."""
+        # When each call has had its time in its state, earliest first. An expired running call is in none of them.
+        self._reading: OrderedDict[T, float] = OrderedDict()
+        self._slow: OrderedDict[T, float] = OrderedDict()
+        self._running: OrderedDict[T, float] = OrderedDict()
         self._free_bytes = BUDGET_BYTES
         self._answers = _AnswerRate()
 
@@ -113,8 +140,10 @@ class CallQueue(Generic[T]):
 
     @property
     def next_expiry_s(self) -> float | None:
-        """When the oldest reservation ends; None if there is none, or if no call waits for that."""
-        return next(iter(self._expiries_s.values()), None) if self._turns else None
+        """When the next reservation ends; None if there is none, or if no call waits for that."""
+        if not self._turns:
+            return None
+        return min((next(iter(calls.values())) for calls in (self._reading, self._running) if calls), default=None)
 
     @property
     def may_refuse(self) -> bool:
@@ -123,77 +152,123 @@ class CallQueue(Generic[T]):
 
     def find_refusal(self, client_name: str, max_wait_s: float) -> RefusalReason | None:
         """Return why a client's next call must not be added; None if it may."""
-        client, count = self._clients.get(client_name), len(self._entries)
-        if client is not None and client.expected_wait_s > max_wait_s:
+        client, excess = self._clients.get(client_name), len(self._entries) - self._max_calls
+        if client is None:
+            return RefusalReason.FULL if excess >= self._max_calls else None
+        if client.expected_wait_s > max_wait_s:
             return RefusalReason.DEADLINE
-        has_its_share = client is not None and client.calls * len(self._clients) >= self._max_calls
-        return RefusalReason.FULL if count >= self._max_calls * (1 if has_its_share else 1 + SPARE_FRACTION) else None
+        has_equal_share = client.calls * len(self._clients) >= self._max_calls
+        if excess >= 0 and (has_equal_share or client.calls >= SPARE_FRACTION * self._max_calls - excess):
+            return RefusalReason.FULL
+        return None
 
-    def add_call(self, call: T, client_name: str, now_s: float) -> None:
-        """Let a call wait behind those of its client."""
+    def add_call(self, call: T, client_name: str, connection_name: str, now_s: float) -> None:
+        """Let a call wait behind those of its connection."""
         client = self._clients[client_name] = self._clients.get(client_name) or _Client(client_name)
-        self._entries[call] = _Entry(client, now_s)
+        connections = client.connections
+        connection = connections[connection_name] = connections.get(connection_name) or _Connection(connection_name)
+        self._entries[call] = _Entry(client, connection, now_s)
+        connection.waiting[call] = client.turns[connection] = self._turns[client] = None
+        connection.calls += 1
         client.calls += 1
-        client.waiting[call] = self._turns[client] = None
+        client.waiting += 1
 
-    def admit_calls(self, now_s: float) -> list[T]:
-        """Return the waiting calls whose requests may be read now."""
+    def admit_calls(self, now_s: float) -> Decisions[T]:
+        """End the expired reservations, and admit the calls for which there is room."""
         self._answers.update_rate(now_s)
-        while (expiry_s := self.next_expiry_s) is not None and expiry_s <= now_s:
-            self._release(next(iter(self._expiries_s)))
-        admitted, skipped = [], 0
+        admitted: list[T] = []
+        too_slow, skipped = self._expire_reservations(now_s) if self._turns else [], 0
         while skipped < len(self._turns) and self._free_bytes >= MAX_RESERVED_BYTES:
             client = next(iter(self._turns))
             self._turns.move_to_end(client)
-            if client.reserved_bytes >= MAX_SHARE_OF_FREE * self._free_bytes or client.reading >= self._max_reading:
+            if (connection := self._next_connection(client)) is None:
                 skipped += 1
                 continue
-            call, skipped = next(iter(client.waiting)), 0
-            self._end_wait(call, client)
-            entry = self._entries[call]
-            entry.state = _State.READING
-            client.reading += 1
-            client.last_place, client.last_wait_s = entry.place, now_s - entry.arrived_s
+            call, skipped = next(iter(connection.waiting)), 0
+            entry = self._leave_state(call)
+            entry.state, self._reading[call] = _State.READING, now_s + READING_S
             self._reserve(entry, MAX_RESERVED_BYTES)
-            self._expiries_s[entry] = now_s + RESERVATION_S
+            client.last_place, client.last_wait_s = entry.place, now_s - entry.arrived_s
             admitted.append(call)
-        return admitted
+        return Decisions(admitted, too_slow)
 
-    def note_request(self, call: T, size: int, left_s: float) -> None:
-        """Note that the request of an admitted call has arrived, with `size` bytes, `left_s` before its deadline."""
-        entry = self._entries[call]
-        assert entry.state is _State.READING, entry.state
-        entry.state = _State.RUNNING
-        entry.client.reading -= 1
-        if entry.reserved_bytes:
-            share_bytes = int(BUDGET_BYTES / max(1, self._answers.per_s * LATENCY_FRACTION * left_s))
-            self._reserve(entry, min(max(size, share_bytes, MIN_RESERVED_BYTES), MAX_RESERVED_BYTES))
+    def _next_connection(self, client: _Client[T]) -> _Connection[T] | None:
+        if client.reserved_bytes < MAX_SHARE_OF_FREE * self._free_bytes:
+            for connection in client.turns:
+                if 4 * connection.slow_requests < self._max_slow_requests:
+                    client.turns.move_to_end(connection)
+                    return connection
+        return None
+
+    def _expire_reservations(self, now_s: float) -> list[T]:
+        """Returns the slow calls that were removed."""
+        while _has_expired(self._running, now_s):
+            self._leave_state(next(iter(self._running)))
+        while _has_expired(self._reading, now_s):
+            entry = self._leave_state(call := next(iter(self._reading)))
+            entry.state, self._slow[call] = _State.SLOW, now_s + STALLED_S
+            entry.connection.slow_requests += 1
+        removed = []
+        while len(self._slow) > self._max_slow_requests:
+            if _has_expired(self._slow, now_s):
+                call = next(iter(self._slow))
+            else:
+                # The newest one has received the least, and the older ones must be able to end.
+                call = max(reversed(self._slow), key=lambda slow: self._entries[slow].connection.slow_requests)
+            self.remove_call(call)
+            removed.append(call)
+        return removed
+
+    def note_request(self, call: T, size: int, now_s: float, deadline_s: float) -> None:
+        """Note that the request of an admitted call has arrived, with `size` bytes."""
+        entry = self._leave_state(call)
+        assert entry.state in (_State.READING, _State.SLOW), entry.state
+        entry.state, self._running[call] = _State.RUNNING, now_s + RUNNING_S
+        share_bytes = int(BUDGET_BYTES / max(1, self._answers.per_s * LATENCY_FRACTION * (deadline_s - now_s)))
+        self._reserve(entry, min(max(size, share_bytes, MIN_RESERVED_BYTES), MAX_RESERVED_BYTES))
 
     def remove_call(self, call: T) -> None:
         """Forget a call in any state, unless it is unknown."""
-        entry = self._entries.pop(call, None)
-        if entry is None:
+        if call not in self._entries:
             return
-        client = entry.client
-        if entry.state is _State.WAITING:
-            self._end_wait(call, client)
-        client.reading -= entry.state is _State.READING
+        entry = self._leave_state(call)
+        del self._entries[call]
         self._answers.count += entry.state is _State.RUNNING
-        self._release(entry)
+        client, connection = entry.client, entry.connection
+        connection.calls -= 1
         client.calls -= 1
+        if not connection.calls:
+            del client.connections[connection.name]
         if not client.calls:
             del self._clients[client.name]
 
-    def _end_wait(self, call: T, client: _Client[T]) -> None:
-        del client.waiting[call]
-        if not client.waiting:
-            del self._turns[client]
+    def _leave_state(self, call: T) -> _Entry[T]:
+        """End a call's wait or its reservation."""
+        entry = self._entries[call]
+        client, connection = entry.client, entry.connection
+        self._reserve(entry, 0)
+        match entry.state:
+            case _State.WAITING:
+                del connection.waiting[call]
+                client.waiting -= 1
+                if not connection.waiting:
+                    del client.turns[connection]
+                if not client.waiting:
+                    del self._turns[client]
+            case _State.READING:
+                del self._reading[call]
+            case _State.SLOW:
+                del self._slow[call]
+                connection.slow_requests -= 1
+            case _State.RUNNING:
+                self._running.pop(call, None)
+        return entry
 
     def _reserve(self, entry: _Entry[T], size: int) -> None:
         self._free_bytes -= size - entry.reserved_bytes
         entry.client.reserved_bytes += size - entry.reserved_bytes
         entry.reserved_bytes = size
 
-    def _release(self, entry: _Entry[T]) -> None:
-        self._reserve(entry, 0)
-        self._expiries_s.pop(entry, None)
+
+def _has_expired(expiries_s: OrderedDict[T, float], now_s: float) -> bool:
+    return bool(expiries_s) and next(iter(expiries_s.values())) <= now_s

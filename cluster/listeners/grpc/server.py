@@ -63,9 +63,6 @@ OPTIONS = [
     ("grpc.server_handshake_timeout_ms", 10_000),
 ]
 
-BURST_PENDING_CALLS = 40_000
-"""The burst server accepts calls at once, so they wait in gRPC's core only while the event loop is blocked."""
-
 Options = Sequence[tuple[str, int]]
 ServerFactory = Callable[..., grpc.aio.Server]
 """Takes the keyword `options`, like `grpc.aio.server`."""
@@ -97,7 +94,7 @@ def burst_server(limits: QueueLimits, counters: GrpcQueueCounters, options: Opti
         ("grpc.http2.lookahead_bytes", limits.window_bytes),
         ("grpc.http2.max_frame_size", limits.window_bytes),
     ]
-    options = [*options, *flow_control, *_pending_options(BURST_PENDING_CALLS)]
+    options = [*options, *flow_control, *_pending_options(limits.max_pending_calls, limits.max_pending_calls)]
     return cast("grpc.aio.Server", BurstServer(options, Admission(limits, counters).new_ticket))
 
 
@@ -105,14 +102,14 @@ def aio_server(max_calls: int, options: Options) -> grpc.aio.Server:
     """Return a listener's server if the burst server cannot be used. Its calls wait in gRPC's core."""
     # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
     flow_control = ("grpc.http2.lookahead_bytes", MAX_WINDOW_BYTES)
-    return grpc.aio.server(options=[*options, flow_control, *_pending_options(max_calls)])
+    return grpc.aio.server(options=[*options, flow_control, *_pending_options(max_calls, 2 * max_calls)])
 
 
-def _pending_options(max_calls: int) -> Options:
-    """Limit the calls that wait to be accepted. Above `max_calls` gRPC cancels some at random, above twice that all."""
+def _pending_options(soft_limit: int, hard_limit: int) -> Options:
+    """Limit the calls that wait to be accepted. Between the limits gRPC cancels some at random, and above them all."""
     return [
-        ("grpc.server.max_pending_requests", max_calls),
-        ("grpc.server.max_pending_requests_hard_limit", 2 * max_calls),
+        ("grpc.server.max_pending_requests", soft_limit),
+        ("grpc.server.max_pending_requests_hard_limit", hard_limit),
     ]
 
 

@@ -11,21 +11,24 @@ from ottla.cluster.listeners.grpc.admission import QueueLimits
 from ottla.cluster.listeners.grpc.call_queue import (
     BUDGET_BYTES,
     MAX_RESERVED_BYTES,
-    RESERVATION_S,
+    READING_S,
+    RUNNING_S,
+    STALLED_S,
     CallQueue,
     RefusalReason,
 )
 
 Call = tuple[str, int]
+"""The connection, as CLIENT or CLIENT@HOST, and a number."""
 READS = BUDGET_BYTES // MAX_RESERVED_BYTES
 READS_OF_ONE_CLIENT = 24
 
 
 def add_call(queue: CallQueue[Call], call: Call, now_s: float = 0, max_wait_s: float = math.inf) -> bool:
-    if queue.find_refusal(call[0], max_wait_s) is not None:
+    if queue.find_refusal(call[0].partition("@")[0], max_wait_s) is not None:
         assert queue.may_refuse
         return False
-    queue.add_call(call, call[0], now_s)
+    queue.add_call(call, call[0].partition("@")[0], call[0], now_s)
     return True
 
 
@@ -36,9 +39,9 @@ def add_calls(queue: CallQueue[Call], client: str, count: int) -> int:
 def test_a_flood_leaves_room_for_the_next_client() -> None:
     queue = CallQueue[Call](1000, 100)
     add_calls(queue, "flood", 500)
-    assert queue.admit_calls(0) == [("flood", number) for number in range(READS_OF_ONE_CLIENT)]
+    assert queue.admit_calls(0).admitted == [("flood", number) for number in range(READS_OF_ONE_CLIENT)]
     add_calls(queue, "other", 1)
-    assert queue.admit_calls(0) == [("other", 0)]
+    assert queue.admit_calls(0).admitted == [("other", 0)]
 
 
 def test_clients_take_turns() -> None:
@@ -48,7 +51,7 @@ def test_clients_take_turns() -> None:
         add_calls(queue, client, 1000 if client == "0" else 5)
     served = Counter[str]()
     for _ in range(6):
-        admitted = queue.admit_calls(0)
+        admitted = queue.admit_calls(0).admitted
         served.update(client for client, _ in admitted)
         for call in admitted:
             queue.remove_call(call)
@@ -58,19 +61,20 @@ def test_clients_take_turns() -> None:
 def test_a_full_queue_refuses_only_the_clients_that_have_filled_it() -> None:
     queue = CallQueue[Call](100, 100)
     assert add_calls(queue, "flood", 500) == 100
-    assert add_calls(queue, "other", 10) == 10
+    assert add_calls(queue, "second flood", 500) == 13
     assert queue.find_refusal("flood", math.inf) is RefusalReason.FULL
-    assert sum(add_calls(queue, f"new {number}", 1) for number in range(100)) == 15
+    assert add_calls(queue, "other", 5) == 5
+    assert sum(add_calls(queue, f"new {number}", 1) for number in range(100)) == 82
 
 
 def test_small_requests_make_room_at_once_and_large_ones_when_they_are_answered() -> None:
     for size, running in ((1000, 100), (MAX_RESERVED_BYTES, READS_OF_ONE_CLIENT), (30 << 20, READS_OF_ONE_CLIENT)):
         queue, count = CallQueue[Call](1000, 100), 0
         add_calls(queue, "client", 100)
-        while admitted := queue.admit_calls(0):
+        while admitted := queue.admit_calls(0).admitted:
             count += len(admitted)
             for call in admitted:
-                queue.note_request(call, size, math.inf)
+                queue.note_request(call, size, 0, math.inf)
         assert count == running
 
 
@@ -78,17 +82,42 @@ def test_calls_that_get_no_answer_block_others_only_for_a_while() -> None:
     queue = CallQueue[Call](1000, 100)
     for number in range(READS + 1):
         add_calls(queue, str(number), 1)
-    assert len(queue.admit_calls(5)) == READS
-    assert (queue.admit_calls(5.5), queue.next_expiry_s) == ([], 5 + RESERVATION_S)
-    assert (queue.admit_calls(5 + RESERVATION_S), queue.next_expiry_s) == ([(str(READS), 0)], None)
+    for call in queue.admit_calls(5).admitted:
+        queue.note_request(call, MAX_RESERVED_BYTES, 5, math.inf)
+    assert (queue.admit_calls(5.5).admitted, queue.next_expiry_s) == ([], 5 + RUNNING_S)
+    assert (queue.admit_calls(5 + RUNNING_S).admitted, queue.next_expiry_s) == ([(str(READS), 0)], None)
 
 
-def test_a_slow_link_gets_no_more_reads_until_its_requests_have_arrived() -> None:
-    queue = CallQueue[Call](1000, 30)
-    add_calls(queue, "slow", 100)
-    assert sum(len(queue.admit_calls(second)) for second in range(10)) == 30
-    queue.note_request(("slow", 0), MAX_RESERVED_BYTES, math.inf)
-    assert queue.admit_calls(10) == [("slow", 30)]
+def test_a_slow_connection_waits_for_its_requests_and_blocks_no_other_one_of_its_client() -> None:
+    queue = CallQueue[Call](1000, READS)
+    add_calls(queue, "anna@slow", 100)
+    decisions = [queue.admit_calls(second) for second in range(100)]
+    assert [(len(admitted), too_slow) for admitted, too_slow in decisions] == [(READS_OF_ONE_CLIENT, [])] + 99 * [
+        (0, [])
+    ]
+    add_calls(queue, "anna@fast", 1)
+    assert queue.admit_calls(100).admitted == [("anna@fast", 0)]
+    for call in decisions[0].admitted:
+        queue.note_request(call, 1000, 100, math.inf)
+    assert queue.admit_calls(100).admitted
+
+
+def test_slow_requests_are_bounded_and_the_oldest_ones_go_on_until_they_have_stalled() -> None:
+    queue, reading = CallQueue[Call](1000, READS), set[Call]()
+
+    def admit_calls(now_s: float) -> list[Call]:
+        admitted, too_slow = queue.admit_calls(now_s)
+        reading.update(admitted)
+        reading.difference_update(too_slow)
+        assert len(reading) <= 2 * READS
+        return admitted
+
+    for number in range(10 * READS):
+        add_calls(queue, str(number), 1)
+    first, *_ = (admit_calls(2 * step * READING_S) for step in range(6))
+    assert reading >= set(first)
+    admit_calls(2 * STALLED_S)
+    assert reading.isdisjoint(first)
 
 
 @pytest.mark.parametrize("clients", [1, 50])
@@ -108,9 +137,9 @@ def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeo
                 waiting[call] = now_s
             else:
                 outcomes["refused at once"] += 1
-        for call in queue.admit_calls(now_s):
+        for call in queue.admit_calls(now_s).admitted:
             running.append((call, waiting.pop(call) + timeout_s))
-            queue.note_request(call, 1000, running[-1][1] - now_s)
+            queue.note_request(call, 1000, now_s, running[-1][1])
         while waiting and waiting[call := next(iter(waiting))] + max_wait_s < now_s:
             del waiting[call]
             queue.remove_call(call)
@@ -125,31 +154,39 @@ def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeo
 def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple[str, int]]) -> None:
     queue, now_s = CallQueue[Call](8, 3), 0.0
     states: dict[Call, str] = {}
+
+    def admit_calls() -> None:
+        admitted, too_slow = queue.admit_calls(now_s)
+        assert all(states.pop(call) == "reading" for call in too_slow)
+        assert all(states[call] == "waiting" for call in admitted)
+        states.update(dict.fromkeys(admitted, "reading"))
+
     for position, (step, number) in enumerate(steps):
-        call, chosen = (str(number % 3), position), list(states)[number % len(states)] if states else ("", 0)
+        call, chosen = (
+            (f"{number % 3}@{number % 2}", position),
+            list(states)[number % len(states)] if states else ("", 0),
+        )
         if step == "add" and add_call(queue, call, now_s):
             states[call] = "waiting"
         elif step == "read" and states.get(chosen) == "reading":
-            queue.note_request(chosen, number << 15, number - 1)
+            queue.note_request(chosen, number << 15, now_s, number)
             states[chosen] = "running"
         elif step == "remove":
             queue.remove_call(chosen)
             states.pop(chosen, None)
         now_s += step == "wait"
-        for admitted in queue.admit_calls(now_s):
-            assert states[admitted] == "waiting"
-            states[admitted] = "reading"
-        assert len(queue) == len(states) <= 10
+        admit_calls()
+        assert len(queue) == len(states) <= 16
     while states:
         call = next(call for call, state in states.items() if state != "waiting")
         queue.remove_call(call)
         del states[call]
-        states |= dict.fromkeys(queue.admit_calls(now_s), "reading")
+        admit_calls()
     assert vars(queue) | {"_answers": None} == vars(CallQueue[Call](8, 3)) | {"_answers": None}
 
 
 @given(st.integers(10, 1_000_000), st.integers(64 << 20, 1 << 40))
 def test_the_requests_of_a_full_queue_take_at_most_a_quarter_of_the_memory(max_calls: int, memory: int) -> None:
     limits = QueueLimits.of(max_calls, memory)
-    assert limits.max_calls == min(max_calls, memory >> 18)
-    assert limits.max_calls * limits.window_bytes <= memory // 4
+    assert min(max_calls, memory >> 18, 40_000) <= limits.max_calls <= min(max_calls, limits.max_pending_calls)
+    assert limits.max_pending_calls * limits.window_bytes <= memory // 4

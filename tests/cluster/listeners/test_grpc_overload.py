@@ -65,7 +65,8 @@ async def busy_node(max_calls: int) -> AsyncIterator[BusyNode]:
 
 @pytest.fixture
 def _lasting_reservations(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(call_queue, "RESERVATION_S", 3600)
+    monkeypatch.setattr(call_queue, "READING_S", 3600)
+    monkeypatch.setattr(call_queue, "RUNNING_S", 3600)
 
 
 @pytest.mark.usefixtures("_lasting_reservations")
@@ -135,10 +136,13 @@ async def test_open_streams_waiting_pulls_and_cancelled_calls_do_not_count() -> 
         assert await channel.unary_unary("/test/Publish")(b"") == b"ok"
 
 
-async def test_callers_that_never_send_their_requests_block_nobody_for_long() -> None:
+async def test_callers_that_never_send_their_requests_are_refused_and_block_nobody() -> None:
     async with busy_node(1000) as node:
-        calls = [node.running.connect().stream_unary("/test/Publish")() for _ in range(40)]
-        await until(lambda: len(node.running.server.tasks) == len(calls))  # type: ignore[attr-defined]
+        channels = [node.running.connect() for _ in range(50)]
+        calls = [channel.stream_unary("/test/Publish")() for channel in 4 * channels]
+        await until(lambda: sum(call.done() for call in calls) > len(calls) / 2)
+        assert {await call.code() for call in calls if call.done()} == {Code.UNAVAILABLE}
+        assert list(+node.counters.refused) == [("records", "slow_request")]
         assert await node.method("Publish")(b"") == b"ok"
 
 

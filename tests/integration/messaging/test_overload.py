@@ -44,7 +44,7 @@ def test_refused_calls_store_nothing_and_are_counted(small_queues: LocalCluster)
     assert codes.keys() == {grpc.StatusCode.OK, grpc.StatusCode.UNAVAILABLE}
     with urllib.request.urlopen(f"http://{node.http}/metrics", timeout=LIMIT_S) as page:
         counts = re.findall(r"^ottla_grpc_refused_calls_total\{.*\} (.*)", page.read().decode(), re.MULTILINE)
-    assert sorted(map(float, counts)) == [0, 0, 0, codes[grpc.StatusCode.UNAVAILABLE]]
+    assert sorted(map(float, counts)) == [0, 0, 0, 0, 0, codes[grpc.StatusCode.UNAVAILABLE]]
 
 
 def test_a_request_that_is_no_protobuf_is_the_callers_error(ottla_cluster: Cluster) -> None:
