@@ -13,7 +13,7 @@ from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.listeners.grpc.admission import QueueLimits
 from ottla.cluster.listeners.grpc.server import OPTIONS, ServerFactory, aio_server, burst_server
 
-LIMITS = QueueLimits.of(1000, 256 << 20)
+LIMITS = QueueLimits.of(1000, 512 << 20)
 SERVERS = {"burst": partial(burst_server, LIMITS, GrpcQueueCounters()), "aio": partial(aio_server, 1000)}
 BOTH_SERVERS = pytest.mark.parametrize("new_server", SERVERS.values(), ids=SERVERS.keys())
 OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]

@@ -14,7 +14,7 @@ from grpc_status.rpc_status import to_status
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.listeners.grpc.bounds import STREAMS
-from ottla.cluster.listeners.grpc.call_queue import BUDGET_BYTES, MAX_RESERVED_BYTES, CallQueue, RefusalReason
+from ottla.cluster.listeners.grpc.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
 from ottla.cluster.listeners.grpc.caller import Context, client_of
 from ottla.cluster.listeners.grpc.errors import status_of
 from ottla.errors import ErrorCode, OttlaError
@@ -32,9 +32,10 @@ MAX_TIMER_S = 60.0
 REFUSALS_PER_TICK = 500
 PUSHBACK_KEY = "grpc-retry-pushback-ms"
 """gRPC's own retries wait this long (gRFC A6)."""
-MEMORY_DIVISOR = 4
-"""The requests of waiting calls may take a quarter of the node's memory."""
+UNREAD_DIVISOR, READ_DIVISOR = 4, 16
+"""Waiting calls may take a quarter of the node's memory. Admitted ones may take a sixteenth, and so may slow ones."""
 MIN_WINDOW_BYTES, MAX_WINDOW_BYTES = 64 << 10, 4 << 20
+MIN_BUDGET_BYTES, MAX_BUDGET_BYTES = 4 << 20, 32 << 20
 USUAL_CALLS = 40_000
 """The window grows only on nodes that have memory for more unread calls than these."""
 
@@ -79,15 +80,18 @@ class QueueLimits(NamedTuple):
     max_pending_calls: int
     """The calls that wait in gRPC's core, during a burst or while the event loop is blocked. It cancels others."""
     max_slow_requests: int
+    budget_bytes: int
+    """For the admitted calls. Their copies take a few times as much."""
 
     @classmethod
     def of(cls, max_calls: int, memory: int) -> "QueueLimits":
         """Return the limits for the setting `queued.max.grpc.calls`, on a node with `memory` bytes."""
-        unread_bytes = memory // MEMORY_DIVISOR
+        unread_bytes = memory // UNREAD_DIVISOR
         window_bytes = min(max(unread_bytes // USUAL_CALLS, MIN_WINDOW_BYTES), MAX_WINDOW_BYTES)
         windows = unread_bytes // window_bytes
-        slow_bytes = max(unread_bytes // 2, BUDGET_BYTES)
-        return cls(min(max_calls, windows), window_bytes, windows, slow_bytes // MAX_RESERVED_BYTES)
+        share_bytes = max(memory // READ_DIVISOR, MIN_BUDGET_BYTES)
+        slow_requests, budget_bytes = share_bytes // MAX_RESERVED_BYTES, min(share_bytes, MAX_BUDGET_BYTES)
+        return cls(min(max_calls, windows), window_bytes, windows, slow_requests, budget_bytes)
 
 
 class Admission:
@@ -108,7 +112,7 @@ class _TimedQueue:
     """Gives a CallQueue its time, and wakes the calls that it admits."""
 
     def __init__(self, name: str, limits: QueueLimits, counters: GrpcQueueCounters) -> None:
-        self.calls = CallQueue[Ticket](limits.max_calls, limits.max_slow_requests)
+        self.calls = CallQueue[Ticket](limits.max_calls, limits.max_slow_requests, limits.budget_bytes)
         self.loop = asyncio.get_running_loop()
         self.deadlines = CoarseTimers(REFUSALS_PER_TICK)
         self._name = name

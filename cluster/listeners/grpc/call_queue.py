@@ -6,8 +6,8 @@
 A waiting call costs little, because its request is still with gRPC. Clients take turns, and so do the connections of a
 client. A call that would wait for too long is refused at once, which costs less than letting it wait first.
 
-An admitted call *reserves* a part of `BUDGET_BYTES`: 1 MiB while the size of its request is unknown, and then that
-size. So at most 32 reads begin at a time, whatever the load, and the node finishes earlier calls in between. If the
+An admitted call *reserves* a part of the queue's budget: 1 MiB while the size of its request is unknown, and then that
+size. So only a few reads begin at a time, whatever the load, and the node finishes earlier calls in between. If the
 event loop or the disks fall behind, reservations end more slowly, and further calls wait. No client may reserve more
 than three times what remains free, so a flood leaves room for others.
 
@@ -22,7 +22,6 @@ import enum
 from collections import OrderedDict
 from typing import Generic, NamedTuple, TypeVar
 
-BUDGET_BYTES = 32 << 20
 MIN_RESERVED_BYTES, MAX_RESERVED_BYTES = 16 << 10, 1 << 20
 READING_S, RUNNING_S = 0.1, 1.0
 """How long a reservation lasts in these states."""
@@ -120,7 +119,7 @@ class _AnswerRate:
 class CallQueue(Generic[T]):
     """The unanswered calls of one queue. Call `admit_calls` after each change, and at `next_expiry_s`."""
 
-    def __init__(self, max_calls: int, max_slow_requests: int) -> None:
+    def __init__(self, max_calls: int, max_slow_requests: int, budget_bytes: int) -> None:
         """A connection that has a quarter of `max_slow_requests` must wait for them, so that none is refused."""
         self._max_calls = max_calls
         self._max_slow_requests = max_slow_requests
@@ -132,7 +131,7 @@ class CallQueue(Generic[T]):
         self._reading: OrderedDict[T, float] = OrderedDict()
         self._slow: OrderedDict[T, float] = OrderedDict()
         self._running: OrderedDict[T, float] = OrderedDict()
-        self._free_bytes = BUDGET_BYTES
+        self._budget_bytes = self._free_bytes = budget_bytes
         self._answers = _AnswerRate()
 
     def __len__(self) -> int:
@@ -224,7 +223,7 @@ class CallQueue(Generic[T]):
         entry = self._leave_state(call)
         assert entry.state in (_State.READING, _State.SLOW), entry.state
         entry.state, self._running[call] = _State.RUNNING, now_s + RUNNING_S
-        share_bytes = int(BUDGET_BYTES / max(1, self._answers.per_s * LATENCY_FRACTION * (deadline_s - now_s)))
+        share_bytes = int(self._budget_bytes / max(1, self._answers.per_s * LATENCY_FRACTION * (deadline_s - now_s)))
         self._reserve(entry, min(max(size, share_bytes, MIN_RESERVED_BYTES), MAX_RESERVED_BYTES))
 
     def remove_call(self, call: T) -> None:

@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 
 from ottla.cluster.listeners.grpc.admission import QueueLimits
 from ottla.cluster.listeners.grpc.call_queue import (
-    BUDGET_BYTES,
     MAX_RESERVED_BYTES,
     READING_S,
     RUNNING_S,
@@ -20,6 +19,7 @@ from ottla.cluster.listeners.grpc.call_queue import (
 
 Call = tuple[str, int]
 """The connection, as CLIENT or CLIENT@HOST, and a number."""
+BUDGET_BYTES = 32 << 20
 READS = BUDGET_BYTES // MAX_RESERVED_BYTES
 READS_OF_ONE_CLIENT = 24
 
@@ -37,7 +37,7 @@ def add_calls(queue: CallQueue[Call], client: str, count: int) -> int:
 
 
 def test_a_flood_leaves_room_for_the_next_client() -> None:
-    queue = CallQueue[Call](1000, 100)
+    queue = CallQueue[Call](1000, 100, BUDGET_BYTES)
     add_calls(queue, "flood", 500)
     assert queue.admit_calls(0).admitted == [("flood", number) for number in range(READS_OF_ONE_CLIENT)]
     add_calls(queue, "other", 1)
@@ -45,7 +45,7 @@ def test_a_flood_leaves_room_for_the_next_client() -> None:
 
 
 def test_clients_take_turns() -> None:
-    queue = CallQueue[Call](10_000, 100)
+    queue = CallQueue[Call](10_000, 100, BUDGET_BYTES)
     clients = [str(number) for number in range(2 * READS)]
     for client in clients:
         add_calls(queue, client, 1000 if client == "0" else 5)
@@ -59,7 +59,7 @@ def test_clients_take_turns() -> None:
 
 
 def test_a_full_queue_refuses_only_the_clients_that_have_filled_it() -> None:
-    queue = CallQueue[Call](100, 100)
+    queue = CallQueue[Call](100, 100, BUDGET_BYTES)
     assert add_calls(queue, "flood", 500) == 100
     assert add_calls(queue, "second flood", 500) == 13
     assert queue.find_refusal("flood", math.inf) is RefusalReason.FULL
@@ -69,7 +69,7 @@ def test_a_full_queue_refuses_only_the_clients_that_have_filled_it() -> None:
 
 def test_small_requests_make_room_at_once_and_large_ones_when_they_are_answered() -> None:
     for size, running in ((1000, 100), (MAX_RESERVED_BYTES, READS_OF_ONE_CLIENT), (30 << 20, READS_OF_ONE_CLIENT)):
-        queue, count = CallQueue[Call](1000, 100), 0
+        queue, count = CallQueue[Call](1000, 100, BUDGET_BYTES), 0
         add_calls(queue, "client", 100)
         while admitted := queue.admit_calls(0).admitted:
             count += len(admitted)
@@ -79,7 +79,7 @@ def test_small_requests_make_room_at_once_and_large_ones_when_they_are_answered(
 
 
 def test_calls_that_get_no_answer_block_others_only_for_a_while() -> None:
-    queue = CallQueue[Call](1000, 100)
+    queue = CallQueue[Call](1000, 100, BUDGET_BYTES)
     for number in range(READS + 1):
         add_calls(queue, str(number), 1)
     for call in queue.admit_calls(5).admitted:
@@ -89,7 +89,7 @@ def test_calls_that_get_no_answer_block_others_only_for_a_while() -> None:
 
 
 def test_a_slow_connection_waits_for_its_requests_and_blocks_no_other_one_of_its_client() -> None:
-    queue = CallQueue[Call](1000, READS)
+    queue = CallQueue[Call](1000, READS, BUDGET_BYTES)
     add_calls(queue, "anna@slow", 100)
     decisions = [queue.admit_calls(second) for second in range(100)]
     assert [(len(admitted), too_slow) for admitted, too_slow in decisions] == [(READS_OF_ONE_CLIENT, [])] + 99 * [
@@ -103,7 +103,7 @@ def test_a_slow_connection_waits_for_its_requests_and_blocks_no_other_one_of_its
 
 
 def test_slow_requests_are_bounded_and_the_oldest_ones_go_on_until_they_have_stalled() -> None:
-    queue, reading = CallQueue[Call](1000, READS), set[Call]()
+    queue, reading = CallQueue[Call](1000, READS, BUDGET_BYTES), set[Call]()
 
     def admit_calls(now_s: float) -> list[Call]:
         admitted, too_slow = queue.admit_calls(now_s)
@@ -124,7 +124,7 @@ def test_slow_requests_are_bounded_and_the_oldest_ones_go_on_until_they_have_sta
 @pytest.mark.parametrize(("per_s", "timeout_s"), [(400, 2), (400, 0.5), (3000, 0.2), (3000, 2)])
 def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeout_s: float, clients: int) -> None:
     """The node answers one call in each step, and gets four."""
-    queue, max_wait_s = CallQueue[Call](40_000, 100), timeout_s / 4
+    queue, max_wait_s = CallQueue[Call](40_000, 100, BUDGET_BYTES), timeout_s / 4
     waiting: dict[Call, float] = {}
     running: deque[tuple[Call, float]] = deque()
     outcomes = Counter[str]()
@@ -152,7 +152,7 @@ def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeo
 
 @given(st.lists(st.tuples(st.sampled_from(["add", "add", "read", "remove", "wait"]), st.integers(0, 99))))
 def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple[str, int]]) -> None:
-    queue, now_s = CallQueue[Call](8, 3), 0.0
+    queue, now_s = CallQueue[Call](8, 3, BUDGET_BYTES), 0.0
     states: dict[Call, str] = {}
 
     def admit_calls() -> None:
@@ -182,7 +182,7 @@ def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple
         queue.remove_call(call)
         del states[call]
         admit_calls()
-    assert vars(queue) | {"_answers": None} == vars(CallQueue[Call](8, 3)) | {"_answers": None}
+    assert vars(queue) | {"_answers": None} == vars(CallQueue[Call](8, 3, BUDGET_BYTES)) | {"_answers": None}
 
 
 @given(st.integers(10, 1_000_000), st.integers(64 << 20, 1 << 40))
