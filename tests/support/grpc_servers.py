@@ -12,6 +12,7 @@ import pytest
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.listeners.grpc.admission import QueueLimits
 from ottla.cluster.listeners.grpc.server import OPTIONS, ServerFactory, aio_server, burst_server
+from tests.support.timeouts import LIMIT_S
 
 LIMITS = QueueLimits.of(1000, 512 << 20)
 SERVERS = {"burst": partial(burst_server, LIMITS, GrpcQueueCounters()), "aio": partial(aio_server, 1000)}
@@ -45,4 +46,5 @@ async def running_server(new_server: ServerFactory, methods: Mapping[str, Any]) 
     finally:
         await running.server.stop(None)
         for channel in running.channels:
-            await channel.close()
+            # grpcio 1.73 hangs if its last channel is freed while the events of hundreds of calls are unread.
+            await channel.close(grace=LIMIT_S)

@@ -172,7 +172,7 @@ class Ticket:
         queue.admit_calls()
         timer = {} if turn.done() or max_wait_s > MAX_TIMER_S else queue.deadlines.add(self, now_s, max_wait_s)
         try:
-            request = await turn
+            request: bytes | None = await turn
         finally:
             timer.pop(self, None)
         if self._refusal is None:

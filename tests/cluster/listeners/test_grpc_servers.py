@@ -214,6 +214,8 @@ async def test_bursts_are_bounded_and_an_idle_server_runs_none(monkeypatch: pyte
         bursts = len(accepted_by_burst)
         await asyncio.sleep(0.5)
         assert len(accepted_by_burst) == bursts
+        await running.server.stop(None)
+        assert {await call.code() for call in calls} == {Code.UNAVAILABLE}
 
 
 async def test_calls_leave_no_reference_cycles() -> None:
