@@ -243,6 +243,7 @@ def test_a_small_node_serves_a_burst_of_large_calls(compose: Compose, connection
     name = f"{PROJECT}-burst"
     docker("run", "-d", "--name", name, "--memory", "256m", "--memory-swap", "256m", "-p", "9090:9090", "ottla")
     try:
+        docker("exec", name, "ottla", "cluster", "check", "--wait", f"{LIMIT_S:.0f}s")
         asyncio.run(run())
         assert docker("inspect", "-f", "{{.State.Running}} {{.State.OOMKilled}}", name) == "true false"
     finally:
