@@ -5,7 +5,6 @@ stream of requests, which looks the same to clients, and its handler reads the m
 """
 
 import asyncio
-import inspect
 from collections.abc import Awaitable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -16,6 +15,7 @@ from grpc_health.v1 import health, health_pb2
 from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call
 from ottla.cluster.listeners.grpc.caller import Context, caller_of, set_caller
 from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc.method_handlers import function_of, run_handler
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
@@ -83,7 +83,7 @@ class _ProtectedService(grpc.GenericRpcHandler):
 
 class _ProtectedMethod:
     def __init__(self, handler: Any, logins: _CallLogins) -> None:
-        self._method = handler.unary_unary or handler.unary_stream or handler.stream_unary or handler.stream_stream
+        self._method = function_of(handler)
         self._reads_stream = handler.request_streaming
         self._is_stream = handler.request_streaming or handler.response_streaming
         self._logins = logins
@@ -111,12 +111,7 @@ class _ProtectedMethod:
         request = requests if self._reads_stream else await context.read()
         if request is grpc.aio.EOF:
             await abort(context, InvalidRequestError("the call has ended without its request"))
-        result = self._method(request, context)
-        if not inspect.isasyncgen(result):
-            return await result
-        async for response in result:
-            await context.write(response)
-        return None
+        return await run_handler(self._method, request, context)
 
     async def _answer_in_session(self, login: Login, requests: object, context: Context) -> OttlaError | None:
         """Serve a stream. Returns the error for the client if the session ends first."""
