@@ -71,6 +71,10 @@ class HealthWatch:
         self._informed.add(heartbeat.node_id)
         return has_changed
 
+    def suspects(self, image: MetadataImage) -> frozenset[int]:
+        """Return the brokers that are degraded, or that the last heartbeats may still make so."""
+        return self._judge.suspects([node_id for node_id, broker in image.brokers.items() if not broker.fenced])
+
     def must_move_leaders(self, image: MetadataImage) -> bool:
         """Return whether a degraded broker may have got a leadership or a successor since the last call."""
         (old_health, old), self._moved_for = self._moved_for, (self.health, image)

@@ -44,7 +44,9 @@ class Links:
 
     def slow_down(self, source: int, target: int, by_s: float) -> None:
         """Add a delay from source to target. A negative number reduces it."""
-        self._delays_s[source, target] = self._delays_s.get((source, target), 0.0) + by_s
+        # Rounded, so that a delay that is added and reduced leaves nothing.
+        if delay_s := round(self._delays_s.pop((source, target), 0.0) + by_s, 9):
+            self._delays_s[source, target] = delay_s
 
     def end_delays(self) -> None:
         """Undo all delays."""
@@ -52,7 +54,7 @@ class Links:
 
     @property
     def has_faults(self) -> bool:
-        """Whether a link is cut, or was slowed down since `end_delays`."""
+        """Whether a link is cut or slow."""
         return bool(self._cut or self._delays_s)
 
     def is_open(self, source: int, target: int) -> bool:

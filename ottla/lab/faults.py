@@ -184,13 +184,18 @@ async def led_by_others(nodes: Nodes, victims: Sequence[int]) -> None:
 
 
 async def in_sync(nodes: Nodes, members: Sequence[int]) -> None:
-    """Wait until these nodes are in sync for all partitions that they replicate. Raises TimedOutError."""
+    """Wait until these nodes are in sync for all partitions that they replicate. Raises TimedOutError.
+
+    After the last fault, also wait until no node is degraded, because it would leave the ISRs again.
+    """
 
     def behind(state: ClusterState) -> str:
         if state.controller < 0:
             return "there is no controller"
         if waiting := state.without_lease & set(members):
             return f"the controller has not confirmed node {min(waiting)} yet"
+        if state.degraded and nodes.without_faults == set(nodes.ids) and not nodes.links.has_faults:
+            return f"node {min(state.degraded)} may be degraded"
         for (topic, partition), info in state.partitions.items():
             replicas = set(members) & set(info.replicas)
             # Another fault may keep the eligible leaders away, and no replica gets in sync without a leader.

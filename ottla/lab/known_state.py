@@ -17,11 +17,17 @@ def state_of(brokers: Sequence[Broker], full_disks: Collection[int] = ()) -> Clu
     newest = max(brokers, key=lambda broker: (broker.image.term, broker.image.offset))
     # A controller that was paused or cut off reports itself until it learns of the newer term.
     latest = max(brokers, key=lambda broker: (broker.node_id not in full_disks, broker.driver.status().term))
+    controller_id = latest.quorum.leader_id()
+    degraded = {node_id for broker in brokers for node_id in broker.lease.health.affected()}
+    for broker in brokers:
+        if broker.node_id == controller_id:
+            degraded |= broker.health_watch.suspects(broker.image)
     return ClusterState(
-        latest.quorum.leader_id(),
+        controller_id,
         {
             TopicPartition(topic.name, number): PartitionInfo(state.leader, state.isr, state.replicas)
             for topic, number, state in newest.image.partitions()
         },
         frozenset(broker.node_id for broker in brokers if broker.advertised_metadata.stale),
+        frozenset(degraded),
     )

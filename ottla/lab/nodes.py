@@ -47,6 +47,8 @@ class ClusterState(NamedTuple):
     partitions: Mapping[TopicPartition, PartitionInfo]
     without_lease: frozenset[int] = frozenset()
     """Reachable nodes whose session the controller has not confirmed. It may be about to remove them from the ISRs."""
+    degraded: frozenset[int] = frozenset()
+    """Nodes that are, or may be about to be, known as degraded. Measurements reach the controller with a delay."""
 
 
 class FaultTarget(Protocol):

@@ -123,6 +123,15 @@ class HealthJudge:
             sorted(node_id for node_id in live if node_id in reports and reports[node_id].heartbeat.is_intact is False)
         )
 
+    def suspects(self, live: Collection[int]) -> frozenset[int]:
+        """Return the brokers that are degraded, or that the last heartbeats may still make so."""
+        suspects = {node_id for fault in self.degradations(live) for node_id in fault.nodes}
+        for node_id in self._reports.keys() & live:
+            measured = self._reports[node_id].heartbeat.measurements
+            suspects.update(peer_id for peer_id, ms in measured.round_trip_ms.items() if ms >= SLOW_ROUND_TRIP_MS)
+            suspects.update(peer_id for peer_id, lateness in measured.lateness.items() if lateness.is_late)
+        return frozenset(suspects)
+
     def is_waiting(self, fault: Degradation) -> bool:
         """Return whether the cause of a degradation was gone at the last judgement."""
         return fault in self._verdicts and self._judged_ms - self._verdicts[fault].seen_ms >= ABSENT_MS

@@ -7,6 +7,7 @@ from typing import Any
 from ottla.client.kafka.client import KafkaClient
 from ottla.client.records import TopicPartition
 from ottla.embedded.process_nodes import newest_state
+from ottla.kraft.metadata.degradation import HEALTHY
 from ottla.lab.faults import in_sync
 from ottla.lab.known_state import state_of
 from ottla.lab.nodes import ClusterState, PartitionInfo
@@ -51,6 +52,8 @@ def test_a_candidate_with_a_full_disk_does_not_hide_the_controller() -> None:
             driver=SimpleNamespace(status=lambda: SimpleNamespace(term=term)),
             quorum=SimpleNamespace(leader_id=lambda: leader),
             advertised_metadata=SimpleNamespace(stale=False),
+            lease=SimpleNamespace(health=HEALTHY),
+            health_watch=SimpleNamespace(suspects=lambda _: frozenset()),
         )
 
     brokers = [broker(1, 6, -1), broker(2, 5, 3), broker(3, 5, 3)]

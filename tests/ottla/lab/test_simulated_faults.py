@@ -50,6 +50,23 @@ def test_a_cluster_is_whole_when_a_fault_has_ended(name: str) -> None:
     with_leader(inject_faults)
 
 
+@pytest.mark.parametrize("cut_s", [3.6, 4.0, 4.4, 4.8])
+def test_no_link_is_found_broken_after_its_cut_has_ended(cut_s: float) -> None:
+    """The controller judges pings that were sent during the cut."""
+
+    async def inject_faults(cluster: SimCluster, _: int) -> None:
+        await asyncio.sleep(2)
+        cut = Cut(cluster, *set(cluster.ids) - {(await cluster.state()).controller})
+        await cut.inject()
+        await asyncio.sleep(cut_s)
+        await cut.end()
+        for _step in range(30):
+            assert not any(broker.lease.health.degradations for broker in cluster.brokers())
+            await asyncio.sleep(0.1)
+
+    with_leader(inject_faults)
+
+
 @pytest.mark.parametrize("name", REPLACED)
 def test_others_lead_when_a_fault_of_the_leader_has_begun(name: str) -> None:
     async def inject_faults(cluster: SimCluster, leader: int) -> None:
