@@ -44,6 +44,8 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     """By the sequence and the revision of their segments."""
     superseding_end: EpochEnd | None = None
     """As in `LogState`. Release 0.1.0 does not write it."""
+    knows_superseding_end: bool = False
+    """As in `LogState`."""
 
 
 _decoder = msgspec.msgpack.Decoder(LogCheckpoint)

@@ -224,6 +224,7 @@ def _checkpoint_of(log: LogState) -> LogCheckpoint:
         incomplete_from=log.damage.incomplete_from,
         fingerprints=_fingerprints(log),
         superseding_end=log.superseding_end,
+        knows_superseding_end=log.knows_superseding_end,
     )
 
 

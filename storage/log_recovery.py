@@ -153,6 +153,7 @@ def recover(
         clock_ms=now_ms,
         purged_offset=_purged_offset(saved, segments),
         superseding_end=_superseding_end(saved, segments, epochs),
+        knows_superseding_end=saved is None or saved.knows_superseding_end,
     )
     for segment in segments:
         state.damage.note_check(segment)

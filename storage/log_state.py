@@ -25,6 +25,7 @@ from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName
 
 _base_offset = attrgetter("base_offset")
+_LEVEL_OF_0_1_0 = 1
 
 
 class PublishedOffsets(Protocol):
@@ -41,6 +42,7 @@ class LogState:
     """Owns the fields of one log: nothing else writes them."""
 
     __slots__ = (
+        "_knows_superseding_end",
         "_published",
         "_purged_offset",
         "clock_ms",
@@ -79,6 +81,7 @@ class LogState:
         clock_ms: int,
         purged_offset: int = 0,
         superseding_end: EpochEnd = UNDEFINED,
+        knows_superseding_end: bool = True,
     ) -> None:
         self.disk = files.disk
         self.folder = files.folder
@@ -102,6 +105,7 @@ class LogState:
         """The end of the records for which compaction may have removed older ones, here or in the log that was copied.
         They are of this leader epoch or of earlier ones. A partial copy ends before it.
         """
+        self._knows_superseding_end = knows_superseding_end
         self.purges = 0
         """The number of times that compaction has removed some since the log was opened."""
         self.flush_state = FlushState(files, segments, synced_offset)
@@ -140,6 +144,14 @@ class LogState:
         epoch, end_offset = self.superseding_end
         are_lost = self.epochs.epoch_at(end_offset - 1) > epoch
         return max(self._purged_offset, end_offset if are_lost else 0)
+
+    @property
+    def knows_superseding_end(self) -> bool:
+        """Whether the log has had a leader at a metadata level that excludes release 0.1.0.
+
+        That release neither stores nor sends a superseding end, so any log may be a partial copy until then.
+        """
+        return self._knows_superseding_end and self.metadata_level > _LEVEL_OF_0_1_0
 
     @property
     def needs_repair(self) -> bool:
@@ -374,8 +386,21 @@ class LogState:
     def raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
         """Raise `superseding_end`, which never falls; durable with the next checkpoint."""
         if offset > self.superseding_end.end_offset:
-            self._purged_offset = self.purged_offset
-            self.superseding_end = EpochEnd(max(leader_epoch, self.superseding_end.epoch), offset)
+            self._raise_superseding_end(offset, leader_epoch)
+
+    def assume_superseding_end(self, offset: int, leader_epoch: int) -> None:
+        """Take an unknown superseding end as the highest that it can be in a leader epoch; durable with the next
+        checkpoint.
+        """
+        if self.knows_superseding_end:
+            return
+        if self.config.compacts:
+            self._raise_superseding_end(max(offset, self.superseding_end.end_offset), leader_epoch)
+        self._knows_superseding_end = self.metadata_level > _LEVEL_OF_0_1_0
+
+    def _raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
+        self._purged_offset = self.purged_offset
+        self.superseding_end = EpochEnd(max(leader_epoch, self.superseding_end.epoch), offset)
 
     def compacted_to(self, offset: int) -> None:
         """Note that compaction has processed everything before `offset`."""

@@ -441,6 +441,15 @@ class PartitionLog:
         """Take over a leader's superseding end before its batches. Raises DiskFullError, LogOfflineError."""
         await self._maintenance.raise_superseding_end(offset, leader_epoch)
 
+    @property
+    def knows_superseding_end(self) -> bool:
+        """Whether `superseding_end` is reliable. It is not where release 0.1.0 may have written or sent the log."""
+        return self._state.knows_superseding_end
+
+    def assume_superseding_end(self, offset: int, leader_epoch: int) -> None:
+        """Take an unknown superseding end as `offset`, the highest that it can be in this leader epoch."""
+        self._state.assume_superseding_end(offset, leader_epoch)
+
     async def compact(
         self, *, high_watermark: int, now_ms: int, all_in_sync: bool = True, is_whole: bool = True
     ) -> CompactionResult:

@@ -69,6 +69,8 @@ class Partition:
         self.offline: Exception | None = None
         self.unclean_epoch = 0
         """The leader may lack acknowledged records of earlier leader epochs."""
+        self.eligible_at_election = frozenset[int]()
+        """The ISR and the ELR at the start of the last leader epoch that this replica has led."""
         self.unconfirmed_end = 0
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
         self.remote = NO_REMOTE_LOG
@@ -137,9 +139,15 @@ class Partition:
 
     @property
     def may_have_lost_superseding_records(self) -> bool:
-        """Whether this is a partial copy of a compacted log whose rest an unclean election may have lost."""
-        epoch, end_offset = self.log.superseding_end
-        return self.log.log_end_offset < end_offset and epoch < self.unclean_epoch
+        """Whether an unclean election may have lost records for which this log, or its leader's, lacks older ones.
+
+        That is so for a partial copy, and for every compacted log whose superseding end is unknown.
+        """
+        log = self.log
+        if log.config.compacts and not log.knows_superseding_end and self.predates_unclean_election:
+            return log.local_start_offset < log.log_end_offset
+        epoch, end_offset = log.superseding_end
+        return log.log_end_offset < end_offset and epoch < self.unclean_epoch
 
     @property
     def has_room(self) -> bool:
@@ -205,6 +213,7 @@ class Partition:
         self.log.assign_leader_epoch(state.leader_epoch)
         self.role = state
         state.advance_high_watermark()
+        self.log.assume_superseding_end(state.high_watermark, state.leader_epoch)
         self._high_watermark_moved()
 
     def metadata_changed(self, registration: PartitionRegistration, min_insync_replicas: int, now_ms: int) -> None:
@@ -443,6 +452,8 @@ class Partition:
         """Take the leader's high watermark and start, within the bounds of this log. Neither decreases."""
         role = self.role
         assert isinstance(role, FollowerState), "a leader has its own high watermark"
+        # Compaction reads only committed records.
+        self.log.assume_superseding_end(high_watermark, role.leader_epoch)
         if local_start_offset > self.log.local_start_offset:
             self.log.advance_local_start(min(local_start_offset, self.log.log_end_offset))
         reached = min(max(high_watermark, self.log.local_start_offset), self.log.log_end_offset)

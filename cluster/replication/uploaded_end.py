@@ -50,6 +50,9 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
     # its end. Replicas that still have such records must end before its purged offset, and those that have copied it
     # again must not. The empty batches raise that offset to the superseding end. A download brings these offsets.
     if not remote.is_downloading:
+        if partition.may_have_lost_superseding_records and len(registration.isr) + len(registration.elr) == 1:
+            # A winner that does not know its superseding end may be such a copy.
+            log.assume_superseding_end(log.log_end_offset + 1, log.latest_epoch)
         end_offset = max(log.purged_offset, log.superseding_end.end_offset)
         _fill(partition, range(log.log_end_offset, end_offset), epoch, now_ms)
     return True

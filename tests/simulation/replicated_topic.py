@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from typing import Any
 
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.image import PartitionRegistration
@@ -68,9 +69,9 @@ class ReplicatedTopic(BackedUpCluster):
 
 @asynccontextmanager
 async def replicated_topic(
-    replicas: Sequence[int], configs: dict[str, str] | None = None, *, nodes: int = 3, seed: int = 1
+    replicas: Sequence[int], configs: dict[str, str] | None = None, *, nodes: int = 3, seed: int = 1, **settings: Any
 ) -> AsyncIterator[ReplicatedTopic]:
-    cluster = ReplicatedTopic(seed, nodes, lag_time_max_ms=4000, log_retention_check_interval_ms=500)
+    cluster = ReplicatedTopic(seed, nodes, lag_time_max_ms=4000, log_retention_check_interval_ms=500, **settings)
     cluster.static |= {
         "default.replication.factor": str(min(nodes, 3)),
         "min.insync.replicas": "2",
