@@ -285,6 +285,9 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
         tail = segment.damage[0]
         _rescan(run, segment, tail.start_offset)
     _report_damage(run, segment)
+    if following is None and indexes is not None and indexes.size > segment.size:
+        # New batches must not take the positions for which the saved index has other CRCs.
+        run.dropped = True
     if indexes is not None and following is not None and indexes.end_offset >= end:
         segment.last_append_ms = indexes.last_append_ms
     else:

@@ -4,9 +4,11 @@ import errno
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from functools import partial
 from itertools import pairwise
+from struct import Struct
 from typing import TypeVar
 
 from ottla.records.batch import (
+    CRC_AT,
     FLAGS_AT,
     HEADER_BYTES,
     TRANSACTIONAL_BIT,
@@ -25,7 +27,7 @@ from ottla.storage.errors import SegmentDamagedError
 from ottla.storage.indexes import index_files
 from ottla.storage.indexes.index_files import SavedIndexes
 from ottla.storage.indexes.offset_index import ENTRY_BYTES as OFFSET_ENTRY_BYTES
-from ottla.storage.indexes.offset_index import OffsetIndex
+from ottla.storage.indexes.offset_index import UNKNOWN_CRC, OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 from ottla.storage.indexes.transaction_index import TransactionIndex
 from ottla.storage.leader_epochs import LeaderEpochs
@@ -39,6 +41,7 @@ from ottla.storage.segment_check import (
     IntactBatch,
     SegmentCheck,
     Span,
+    has_other_batch,
     unknown_epoch,
     with_distrusted,
 )
@@ -52,6 +55,7 @@ also need fresh pages from the kernel, which cost more than the copy.
 """
 _CURSORS_MAX = 16
 _EMPTY = memoryview(b"")
+_crc_in = Struct(f">{CRC_AT}xI").unpack_from
 
 Placed = tuple[int, int, int, int]
 """A batch in an appended buffer: (position in it, base offset, last offset, max timestamp)."""
@@ -68,8 +72,8 @@ class Segment:
         "_cursors",
         "_folder",
         "_index",
+        "_indexed_position",
         "_interval",
-        "_since_index",
         "_times",
         "_transactions",
         "base_offset",
@@ -117,7 +121,7 @@ class Segment:
         """Whether a check has read all of it since it was opened or truncated."""
         self.fingerprint: Fingerprint | None = None
         self._interval = interval
-        self._since_index = 0
+        self._indexed_position = 0
         self._index: OffsetIndex | None = OffsetIndex(self.base_offset)
         self._times: TimeIndex | None = TimeIndex(self.base_offset)
         self.has_transactions = False
@@ -166,11 +170,10 @@ class Segment:
         assert self.file.size == start, "append after an unfinished truncation"
         self.file.append(data)
         for position, base, last, timestamp in batches:
-            self._index_batch(start + position, base, last, timestamp)
+            self._index_batch(start + position, base, last, timestamp, data, position)
             if data[position + FLAGS_AT] & TRANSACTIONAL_BIT:
                 header = parse_header(data, position)
                 self._index_transaction(header, marker_at(data, position, header))
-        self._since_index += len(data)
         self.size = start + len(data)
         if not start or self.name.gaps:
             self._extend_fingerprint(start, data, sum(placed[1] for placed in batches))
@@ -181,13 +184,15 @@ class Segment:
         if self.name.gaps and self.fingerprint is not None and self.fingerprint.size == position:
             self.fingerprint = self.fingerprint.with_batches(position + len(data), base_offsets)
 
-    def _index_batch(self, position: int, base: int, last: int, timestamp: int) -> None:
+    def _index_batch(self, position: int, base: int, last: int, timestamp: int, data: Buffer, at: int) -> None:
+        """Note the batch at `position` of the file, which begins at `at` of `data`."""
         if timestamp > self.max_timestamp:
             self.max_timestamp = timestamp
             self.max_timestamp_offset = base
-        if base != self.end_offset or (self._since_index >= self._interval if position else self.name.gaps):
-            self._since_index = 0
-            self.index.append(base, position)
+        distance = position - self._indexed_position
+        if base != self.end_offset or (distance >= self._interval if position else self.name.gaps):
+            self._indexed_position = position
+            self.index.append(base, position, _crc_in(data, at)[0])
             if self.max_timestamp >= 0:
                 self.times.append(self.max_timestamp, self.max_timestamp_offset)
         self.end_offset = last + 1
@@ -254,9 +259,13 @@ class Segment:
         expected, position = offset, self._cursors.get(offset, -1)
         if position < 0:
             expected, position = self.locate(offset, reads)
-        # Known damage at the start explains another CRC.
-        fingerprint = None if self.damage and not self.damage[0].position else self.fingerprint
-        chunk = self._from_cache(reads, position, partial(_read_chunk, position, stop, max_bytes, min_one, fingerprint))
+        length = max(0, min(max(max_bytes, HEADER_BYTES), READ_BYTES_MAX, stop - position))
+        crcs = [] if self._index is None else self._index.crcs_around(position, position + length)
+        # An earlier entry ties the batches to this log, too. Known damage at the start explains another first CRC.
+        has_entry = crcs and crcs[0][0] <= position and crcs[0][1] != UNKNOWN_CRC
+        fingerprint = None if has_entry or (self.damage and not self.damage[0].position) else self.fingerprint
+        first_max = stop - position if min_one else min(max_bytes, stop - position)
+        chunk = self._from_cache(reads, position, partial(_read_chunk, position, length, first_max, fingerprint, crcs))
         used, following, damaged = whole_batches(
             chunk,
             end_offset=end_offset,
@@ -333,13 +342,19 @@ class Segment:
             self.name.gaps,
             epoch_at=epoch_at,
             fingerprint=self.fingerprint,
+            # The index of a damaged segment lacks the replaced batches.
+            crc_index=self._index.copy() if self._index and not self.damage else None,
         )
 
     def check(self, read: ReadAt, span: Span) -> CheckResults:
         """Check the file, with the help of the saved offset index. This may run in a thread. Raises OSError."""
-        saved = index_files.load(self.disk, self.stem, self.base_offset) if span.gaps else None
-        if saved is not None and saved.offsets.knows_gaps and saved.end_offset >= (span.end_offset or 0):
-            span = span._replace(offset_index=saved.offsets)
+        lacks_crcs = span.crc_index is None and span.end_offset is not None
+        saved = index_files.load(self.disk, self.stem, self.base_offset) if span.gaps or lacks_crcs else None
+        if saved is not None and saved.end_offset >= (span.end_offset or 0):
+            if span.gaps and saved.offsets.knows_gaps:
+                span = span._replace(offset_index=saved.offsets)
+            if lacks_crcs:
+                span = span._replace(crc_index=saved.offsets)
         yield from SegmentCheck(read, span).results()
 
     def only_intact(self, results: CheckResults) -> Iterator[IntactBatch]:
@@ -370,6 +385,10 @@ class Segment:
         If compaction has left gaps, the end is that batch's, so that a segment always ends with a batch. Raises
         LogDamagedError, OSError.
         """
+        # A truncation removes index entries, which may be the only sign that the batches before them were replaced.
+        position = self.index.floor(offset - 1)[1]
+        if any(has_other_batch(self.file.read, *entry) for entry in self.index.crcs_around(position, position + 1)):
+            raise self._damaged(f"a batch near offset {offset} was replaced with another one")
         # Start from a batch that certainly ends before `offset`, if there is one.
         end = self.index.floor(self.index.floor(offset)[0] - 1)[0]
         for result in self.batches(end):
@@ -391,15 +410,14 @@ class Segment:
         self._index, self._times = OffsetIndex(self.base_offset), TimeIndex(self.base_offset)
         self._cursors.clear()
         self._transactions, self.has_transactions, self.damage, self.is_checked = None, False, [], True
-        self.size, self.end_offset, self._since_index = 0, self.base_offset, 0
+        self.size, self.end_offset, self._indexed_position = 0, self.base_offset, 0
         self.max_timestamp = self.max_timestamp_offset = -1
         for result in self.check(read, span):
             if isinstance(result, IntactBatch):
                 position, header, data = result
                 if header.is_transactional:
                     self._index_transaction(header, marker_at(data, 0, header))
-                self._index_batch(position, header.base_offset, header.last_offset, header.max_timestamp)
-                self._since_index += len(data)
+                self._index_batch(position, header.base_offset, header.last_offset, header.max_timestamp, data, 0)
                 self.size = position + len(data)
                 self._extend_fingerprint(position, data, header.base_offset)
             elif result is not None and not result.offsets:
@@ -463,7 +481,7 @@ class Segment:
         self.index.truncate(self.end_offset)
         self.times.truncate(self.end_offset)
         self._cursors.clear()
-        self._since_index = self.size - self.index.floor(self.end_offset)[1]
+        self._indexed_position = self.index.floor(self.end_offset)[1]
         self.max_timestamp, self.max_timestamp_offset = newest
 
     def newest_before(self, offset: int) -> Steps[tuple[int, int]]:
@@ -504,7 +522,7 @@ class Segment:
         self.size, self.end_offset, self.last_append_ms, self._index, self._times, self._transactions = saved
         self.has_transactions = saved.transactions is not None
         self.max_timestamp, self.max_timestamp_offset = saved.times.last or (-1, -1)
-        self._since_index = self.size - saved.offsets.floor(self.end_offset)[1]
+        self._indexed_position = saved.offsets.floor(self.end_offset)[1]
 
     def load_indexes(self, reads: DiskReads) -> None:
         """Load or rebuild the offset and time indexes if they were released. Raises LogDamagedError, OSError."""
@@ -529,13 +547,23 @@ class Segment:
 
 
 def _read_chunk(
-    position: int, size: int, max_bytes: int, min_one: bool, fingerprint: Fingerprint | None, read: ReadAt
+    position: int,
+    length: int,
+    first_max: int,
+    fingerprint: Fingerprint | None,
+    crcs: list[tuple[int, int]],
+    read: ReadAt,
 ) -> memoryview:
-    """Read at least a header, and with `min_one` the first batch, from a file of `size` bytes."""
-    chunk = read(position, max(0, min(max(max_bytes, HEADER_BYTES), READ_BYTES_MAX, size - position)))
+    """Read `length` bytes, or a larger first batch of up to `first_max`. `crcs` are the index entries around them."""
+    chunk = read(position, length)
     first = batch_size(chunk) if len(chunk) >= HEADER_BYTES else 0
-    if len(chunk) < first <= size - position and (min_one or first <= max_bytes):
+    if len(chunk) < first <= first_max:
         chunk = read(position, first)
     if fingerprint is not None and not fingerprint.matches_start(read):
         raise CorruptBatchError("its first batch has changed")
+    last_header = position + len(chunk) - HEADER_BYTES
+    for at, crc in crcs:
+        matches = position <= at <= last_header and _crc_in(chunk, at - position)[0] == crc
+        if not matches and has_other_batch(read, at, crc):
+            raise CorruptBatchError(f"the batch at byte {at} was replaced with another one")
     return chunk

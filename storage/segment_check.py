@@ -5,11 +5,14 @@ A base offset follows from the batch before it, or after a gap from the offset i
 leader epochs. Where the index or the epochs are unknown, only the order can be checked. A `Fingerprint` shows whether a
 file of valid batches is the one that the log has written.
 
-A misdirected write puts valid batches of another log between two damaged ones. So the batches between the first and the
-last damage of a segment are *distrusted*: they count as damaged.
+A misdirected write puts valid batches of another log into the file. If it replaces a batch whose CRC is in the offset
+index, the batches around that one are damaged, up to the next damage or the next entry that matches. It may also tear a
+batch at each end. So the batches between the first and the last damage of a segment are *distrusted*: they count as
+damaged.
 """
 
 import errno
+from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import NamedTuple
 
@@ -19,7 +22,7 @@ from ottla.records.batch import CRC_AT, CRC_FROM, HEADER_BYTES, MAGIC, BatchHead
 from ottla.records.errors import CorruptBatchError
 from ottla.storage.batch_scan import MAGIC_AT, SCAN_BYTES
 from ottla.storage.disk import ReadAt
-from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX, OffsetIndex
+from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX, UNKNOWN_CRC, OffsetIndex
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH
 
 PAGE_BYTES = 4096
@@ -27,6 +30,7 @@ MISDIRECTED_BYTES_MAX = 4 << 20
 """The assumed limit of one write to a device, and so of the distance between the two batches that it tears."""
 UNREADABLE = "the disk cannot read it"
 NO_BYTES = "the file ends too early"
+REPLACED = "it was replaced with other records"
 NO_COPY = "a repair has found no copy"
 
 EpochAt = Callable[[int], int]
@@ -72,6 +76,8 @@ class Span(NamedTuple):
     checkpoint: tuple[int, int] = (-1, -1)
     """A position at which a batch ends, and the offset that follows that batch."""
     fingerprint: Fingerprint | None = None
+    crc_index: OffsetIndex | None = None
+    """An index with the CRCs that the log has written."""
 
 
 class IntactBatch(NamedTuple):
@@ -80,6 +86,11 @@ class IntactBatch(NamedTuple):
     position: int
     header: BatchHeader
     data: memoryview
+
+    @property
+    def end(self) -> tuple[int, int]:
+        """The offset and the position after it."""
+        return self.header.next_offset, self.position + len(self.data)
 
 
 class DamagedRange(NamedTuple):
@@ -98,6 +109,29 @@ class DamagedRange(NamedTuple):
     def offsets(self) -> range:
         """The offsets that are affected."""
         return range(self.start_offset, self.end_offset)
+
+    @property
+    def end(self) -> tuple[int, int]:
+        """The offset and the position after it."""
+        return self.end_offset, self.stop
+
+
+def has_other_batch(read: ReadAt, position: int, crc: int) -> bool:
+    """Return whether a valid batch is at `position`, but not the one with this CRC. Raises OSError, except for EIO.
+
+    Invalid bytes there say nothing about the batches around them.
+    """
+    try:
+        if crc == UNKNOWN_CRC or crc == int.from_bytes(read(position + CRC_AT, CRC_FROM - CRC_AT), "big"):
+            return False
+        header = parse_header(read(position, HEADER_BYTES))
+        return header.size <= MISDIRECTED_BYTES_MAX and crc32c(read(position, header.size)[CRC_FROM:]) == header.crc
+    except CorruptBatchError:
+        return False
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        return False
 
 
 def with_distrusted(damage: Sequence[DamagedRange]) -> list[DamagedRange]:
@@ -146,8 +180,47 @@ class SegmentCheck:
         if reason := (yield from self._compare_fingerprint()):
             end_offset = span.start_offset if span.end_offset is None else span.end_offset
             yield DamagedRange(span.start_offset, end_offset, span.position, span.stop, reason)
+        elif span.crc_index is not None and span.crc_index.has_crcs:
+            yield from self._without_replaced(span.crc_index)
         else:
             yield from self._batches()
+
+    def _without_replaced(self, index: OffsetIndex) -> CheckResults:
+        """Hold batches back until damage, or an index entry that matches, separates them from any replaced batch."""
+        span, held, is_replaced = self._span, deque[IntactBatch](), False
+        done = span.start_offset, span.position  # Where the yielded results end.
+        for result in self._batches():
+            if result is None:
+                yield None
+            elif isinstance(result, IntactBatch) and (crc := index.crc_at(result.position)) != result.header.crc:
+                is_replaced = is_replaced or crc != UNKNOWN_CRC
+                if not is_replaced:
+                    held.append(result)
+                    while held[0].position < result.position - MISDIRECTED_BYTES_MAX:
+                        done = held[0].end
+                        yield held.popleft()
+                yield None
+            else:
+                start = result.header.base_offset if isinstance(result, IntactBatch) else result.start_offset
+                yield from [DamagedRange(done[0], start, done[1], result.position, REPLACED)] if is_replaced else held
+                yield result
+                held, is_replaced, done = deque(), False, result.end
+        if held and not is_replaced:
+            is_replaced = yield from self._is_followed_by_replaced(index, *held[-1].end)
+        assert span.end_offset is not None, "only a segment with a known end has CRCs"
+        yield from [DamagedRange(done[0], span.end_offset, done[1], span.stop, REPLACED)] if is_replaced else held
+
+    def _is_followed_by_replaced(self, index: OffsetIndex, offset: int, position: int) -> Generator[None, None, bool]:
+        """Return whether truncated batches continue the span without damage up to an index entry that was replaced."""
+        if index.higher(offset - 1) is not None:
+            truncated = Span(offset, None, position, position + MISDIRECTED_BYTES_MAX, self._span.gaps)
+            for result in SegmentCheck(self._read, truncated, PAGE_BYTES).results():
+                if not isinstance(result, IntactBatch):
+                    break
+                if (crc := index.crc_at(result.position)) != UNKNOWN_CRC:
+                    return crc != result.header.crc
+                yield
+        return False
 
     def _compare_fingerprint(self) -> Generator[None, None, str]:
         """Return why no batch can be trusted, or "". A difference that damaged bytes explain does not count."""
@@ -156,7 +229,7 @@ class SegmentCheck:
             return ""
         header = self._header_at(0)
         if isinstance(header, BatchHeader) and header.crc != expected.first_crc:
-            return "it was replaced with other records" if isinstance(self._batch_at(0), IntactBatch) else ""
+            return REPLACED if isinstance(self._batch_at(0), IntactBatch) else ""
         if not span.gaps or span.offset_index is not None:
             return ""
         actual = Fingerprint(expected.first_crc)

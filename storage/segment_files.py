@@ -12,7 +12,7 @@ from ottla.storage.lost_end import LostEnd
 from ottla.storage.segment import Segment
 from ottla.storage.segment_name import SegmentName, parse
 
-SIDE_FILES = ("index", "timeindex", "txnindex", "snapshot")
+SIDE_FILES = ("index", "timeindex", "crcindex", "txnindex", "snapshot")
 REWRITTEN_FILE = "compacted.partial"
 """The file of a segment that is being rewritten. If a crash leaves it behind, the next rewriting removes it."""
 

@@ -6,6 +6,7 @@
 from typing import NamedTuple
 
 import msgspec
+from crc32c import crc32c
 
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
@@ -39,6 +40,9 @@ async def save(disk: Disk, stem: str, indexes: SavedIndexes) -> None:
     if indexes.transactions is not None:
         version, transactions = WITH_TRANSACTIONS, msgspec.msgpack.encode((indexes.size, indexes.transactions))
         await disk.write_atomic(f"{stem}.txnindex", checkpoint.encode(transactions, INDEX_VERSION))
+    if indexes.offsets.has_crcs:
+        crcs = crc32c(offsets).to_bytes(4, "big") + indexes.offsets.encode_crcs()
+        await disk.write_atomic(f"{stem}.crcindex", checkpoint.encode(crcs, INDEX_VERSION))
     await disk.write_atomic(f"{stem}.index", checkpoint.encode(offsets, version))
     await disk.write_atomic(f"{stem}.timeindex", checkpoint.encode(times, INDEX_VERSION))
 
@@ -57,12 +61,23 @@ def load(disk: Disk, stem: str, base_offset: int) -> SavedIndexes | None:
             size,
             int.from_bytes(offsets[1][8:16], "big"),
             int.from_bytes(times[1][:8], "big"),
-            OffsetIndex.decode(base_offset, offsets[1][16:], size),
+            OffsetIndex.decode(base_offset, offsets[1][16:], size, _load_crcs(disk, stem, offsets[1])),
             TimeIndex.decode(base_offset, times[1][8:]),
             transactions,
         )
     except UnreadableFileError:
         return None
+
+
+def _load_crcs(disk: Disk, stem: str, offsets: bytes) -> bytes:
+    """Read the CRCs of this offset index, if there are any. Release 0.1.0 replaces an index, but not its CRCs."""
+    try:
+        saved = checkpoint.read(disk, f"{stem}.crcindex")
+    except UnreadableFileError:
+        return b""
+    if saved is None or saved[0] != INDEX_VERSION or saved[1][:4] != crc32c(offsets).to_bytes(4, "big"):
+        return b""
+    return saved[1][4:]
 
 
 def load_transactions(disk: Disk, stem: str, size: int) -> TransactionIndex | None:

@@ -5,6 +5,8 @@ It is kept in memory and written when the segment is closed; if it is lost or da
 
 In a segment with gaps it also has an entry for the first batch and for each batch after a gap. So it determines all
 base offsets, which the CRC of a batch does not cover. Release 0.1.0 reads such an index, and writes one without them.
+
+An entry also has the CRC of its batch, which ties the batches around it to this log. The CRCs have a file of their own.
 """
 
 import sys
@@ -16,17 +18,19 @@ from ottla.storage.errors import UnreadableFileError
 
 ENTRY_BYTES = 8
 RELATIVE_OFFSET_MAX = 2**31 - 1
+UNKNOWN_CRC = 0
 
 
 class OffsetIndex:
-    """The positions of some batches of a segment, both columns strictly increasing."""
+    """The positions of some batches of a segment, with strictly increasing offsets and positions."""
 
-    __slots__ = ("_offsets", "_positions", "base_offset")
+    __slots__ = ("_crcs", "_offsets", "_positions", "base_offset")
 
     def __init__(self, base_offset: int) -> None:
         self.base_offset = base_offset
         self._offsets = array("I")
         self._positions = array("I")
+        self._crcs = array("I")
 
     def __len__(self) -> int:
         return len(self._offsets)
@@ -35,10 +39,17 @@ class OffsetIndex:
         """Return (offset, position) of an entry."""
         return self._offsets[index] + self.base_offset, self._positions[index]
 
-    def append(self, offset: int, position: int) -> None:
+    def append(self, offset: int, position: int, crc: int = UNKNOWN_CRC) -> None:
         """Add the position of the batch that begins with `offset`."""
         self._offsets.append(offset - self.base_offset)
         self._positions.append(position)
+        self._crcs.append(crc)
+
+    def copy(self) -> "OffsetIndex":
+        """Return a copy that a thread can use while this index changes."""
+        index = OffsetIndex(self.base_offset)
+        index._offsets, index._positions, index._crcs = self._offsets[:], self._positions[:], self._crcs[:]
+        return index
 
     def floor(self, offset: int) -> tuple[int, int]:
         """Return (offset, position) of the last indexed batch that begins at or before `offset`; (base offset, 0) if
@@ -72,35 +83,62 @@ class OffsetIndex:
         pairs = zip(self._positions[entries], self._offsets[entries], strict=True)
         return {at - position: relative + self.base_offset for at, relative in pairs}
 
+    @property
+    def has_crcs(self) -> bool:
+        """Whether an entry has a CRC. Those of release 0.1.0 have none."""
+        return any(self._crcs)
+
+    def crc_at(self, position: int) -> int:
+        """Return the CRC of the batch at `position`, or UNKNOWN_CRC if it has no entry."""
+        index = bisect_left(self._positions, position)
+        return self._crcs[index] if index < len(self) and self._positions[index] == position else UNKNOWN_CRC
+
+    def crcs_around(self, position: int, stop: int) -> list[tuple[int, int]]:
+        """Return (position, CRC) from the last entry at or before `position` to the first at or after `stop`."""
+        positions = self._positions
+        if positions and positions[-1] <= position:
+            # Readers at the log's end take this path.
+            return [(positions[-1], self._crcs[-1])]
+        entries = slice(max(0, bisect_right(positions, position) - 1), bisect_left(positions, stop) + 1)
+        return list(zip(positions[entries], self._crcs[entries], strict=True))
+
     def truncate(self, offset: int) -> None:
         """Remove the entries of batches that begin at or after `offset`."""
         relative = offset - self.base_offset
         keep = bisect_right(self._offsets, relative - 1) if relative > 0 else 0
-        del self._offsets[keep:], self._positions[keep:]
+        del self._offsets[keep:], self._positions[keep:], self._crcs[keep:]
 
     def encode(self) -> bytes:
         """Encode the index in Kafka's format: big-endian pairs."""
         pairs = array("I", bytes(len(self) * ENTRY_BYTES))
         pairs[0::2], pairs[1::2] = self._offsets, self._positions
-        if sys.byteorder == "little":
-            pairs.byteswap()
-        return pairs.tobytes()
+        return _big_endian(pairs).tobytes()
+
+    def encode_crcs(self) -> bytes:
+        """Encode the CRCs of the entries."""
+        return _big_endian(self._crcs[:]).tobytes()
 
     @classmethod
-    def decode(cls, base_offset: int, data: bytes, segment_bytes: int) -> "OffsetIndex":
+    def decode(cls, base_offset: int, data: bytes, segment_bytes: int, crcs: bytes = b"") -> "OffsetIndex":
         """Decode an index. Raises UnreadableFileError if it can't belong to a segment of this size."""
         if len(data) % ENTRY_BYTES:
             raise UnreadableFileError(f"offset index of {len(data)} bytes has an incomplete entry")
-        pairs = array("I", data)
-        if sys.byteorder == "little":
-            pairs.byteswap()
+        pairs = _big_endian(array("I", data))
         index = cls(base_offset)
         index._offsets, index._positions = pairs[0::2], pairs[1::2]
+        index._crcs = _big_endian(array("I", crcs or bytes(len(data) // 2)))
         if not _rising(index._offsets) or not _rising(index._positions):
             raise UnreadableFileError("offset index is not increasing")
         if index._positions and index._positions[-1] >= segment_bytes:
             raise UnreadableFileError("offset index points past the end of its segment")
         return index
+
+
+def _big_endian(column: "array[int]") -> "array[int]":
+    """Convert numbers to or from big-endian, in place."""
+    if sys.byteorder == "little":
+        column.byteswap()
+    return column
 
 
 def _rising(column: "array[int]") -> bool:

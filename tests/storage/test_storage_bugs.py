@@ -330,7 +330,7 @@ def test_s4_a_crash_during_a_checkpoint_loses_nothing() -> None:
         assert again.log_end_offset == 6
         assert state_of(again).epochs.entries() == [(0, 0), (3, 5)]
         assert again.append_as_leader(sent, 3, NOW_MS).duplicate
-    assert steps == 3
+    assert steps == 4
 
 
 def test_s5_the_flushed_offset_never_exceeds_the_synced_records() -> None:
