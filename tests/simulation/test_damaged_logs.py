@@ -464,8 +464,9 @@ async def test_a_log_that_gets_batches_without_a_tombstone_counts_as_purged() ->
             await asyncio.sleep(5)
             await cluster.write("x" * 400)
             await cluster.write("x" * 400)
-            await until(lambda: cluster.replica_on(1).log.purged_offset, LIMIT_S, "the removal of the tombstone")
-            log = cluster.replica_on(2).log
+            leader, log = cluster.replica_on(1).log, cluster.replica_on(2).log
+            # The purged offset rises before the segment is replaced.
+            await until(lambda: all(base != 7 for base, _, _ in batches_of(leader)), LIMIT_S, "the tombstone's removal")
             assert (log.purged_offset, log.compacted_offset > 7) == (0, True)
             for number in (0, -1):
                 flip(cluster, 2, number, segment=1)
