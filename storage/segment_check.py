@@ -189,10 +189,13 @@ class SegmentCheck:
         """Hold batches back until damage, or an index entry that matches, separates them from any replaced batch."""
         span, held, is_replaced = self._span, deque[IntactBatch](), False
         done = span.start_offset, span.position  # Where the yielded results end.
+        first_crc = UNKNOWN_CRC if span.fingerprint is None else span.fingerprint.first_crc
         for result in self._batches():
             if result is None:
                 yield None
-            elif isinstance(result, IntactBatch) and (crc := index.crc_at(result.position)) != result.header.crc:
+                continue
+            crc = index.crc_at(result.position) if result.position else first_crc
+            if isinstance(result, IntactBatch) and crc != result.header.crc:
                 is_replaced = is_replaced or crc != UNKNOWN_CRC
                 if not is_replaced:
                     held.append(result)

@@ -56,6 +56,13 @@ async def test_a_segment_of_another_log_is_damage(restarts: bool, is_read: bool)
     assert_equal(restart(log), intact)
 
 
+async def test_a_segment_of_another_log_is_not_read_if_its_index_has_no_crcs() -> None:
+    intact, log = await plain_log(), await plain_log()
+    await overwrite(log, 1)
+    await log.disk.remove(f"{log.segments[1].stem}.crcindex")
+    assert unreadable_offsets(restart(log), intact) == list(range(5, 10))
+
+
 async def test_an_active_segment_of_another_log_is_a_lost_end() -> None:
     log = await plain_log()
     await overwrite(log, 2)

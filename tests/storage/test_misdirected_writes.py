@@ -138,6 +138,7 @@ WRITES = {
     "reaches the end": (7.5, 50),
     "tears none": (7, 33),
     "has one entry": (9, 12.5),
+    "has the first entry": (3, 7),
 }
 
 
@@ -180,6 +181,7 @@ async def test_a_log_that_starts_within_the_write_does_not_return_it() -> None:
         ("reaches the end", range(7, 50)),
         ("tears none", range(6, 35)),
         ("has one entry", range(6, 13)),
+        ("has the first entry", range(1, 10)),
     ],
 )
 async def test_the_damage_ends_at_a_torn_batch_or_at_an_index_entry(write: str, damaged: range, state: str) -> None:
