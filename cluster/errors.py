@@ -31,6 +31,14 @@ class TopicRecreatedError(OttlaError):
     code = ErrorCode.UNKNOWN_TOPIC_ID
 
 
+class RetryLogClosedError(OttlaError):
+    """A retry log refuses appends because it may be deleted. The error is not retriable: a writer must start over,
+    since the same append could reach a recreated log.
+    """
+
+    code = ErrorCode.UNKNOWN_TOPIC_ID
+
+
 class InternalTopicError(OttlaError):
     """The request writes to an internal topic or deletes from it."""
 
@@ -38,7 +46,7 @@ class InternalTopicError(OttlaError):
 
 
 class OffsetNotAvailableError(OttlaError):
-    """A new leader does not know the latest offset yet: its answer could be lower than an earlier one (KIP-207).
+    """A leader does not know the latest offset yet. A new one could answer less than its predecessor (KIP-207).
 
     Kafka sends this code to clients that do not know the newer OFFSET_NOT_AVAILABLE.
     """

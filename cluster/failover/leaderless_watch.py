@@ -146,13 +146,6 @@ class LeaderlessWatch:
         ends = [None if described is None else described.end for described in logs]
         return LogEnds(self._incarnation.broker_epoch, ends, logs)
 
-    async def wait_until_applied(self, nodes: Collection[int]) -> None:
-        """Wait until each of these nodes is fenced, or has applied the metadata that this node has now."""
-        image, behind = self._metadata.image, set(nodes)
-        while behind := behind & _live_brokers(self._metadata.image):
-            behind -= (await self._get_log_ends(image, (), behind)).keys()
-            await asyncio.sleep(MIN_PAUSE_S if behind else 0)
-
     def _describe_log(self, identity: TopicIdPartition) -> ReplicaLog | None:
         key = LogKey(str(identity.topic_id), identity.partition)
         opened = self._directory.logs.get(key)

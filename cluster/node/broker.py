@@ -417,7 +417,9 @@ class Broker:
 
     def _make_deliveries(self) -> None:
         """Create the consumers for clients without an SDK, and the parts with which they reach other nodes."""
-        leaders = PartitionLeaderClient(self.admin, self.fetch, self.offsets, self.delete_records, self.rpc)
+        leaders = PartitionLeaderClient(
+            self.admin, self.partitions, self.fetch, self.offsets, self.delete_records, self.rpc
+        )
         self.metadata.on_change.add(leaders.end_reads_from_old_leaders)
         dependencies = ConsumerDependencies(
             incarnation=self.incarnation,
@@ -441,9 +443,7 @@ class Broker:
         self.pulls = PullService(
             self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc, self.authorizer
         )
-        self.retry_log_deleter = RetryLogDeleter(
-            dependencies, self.coordinators, self.admin, self.leaderless.wait_until_applied
-        )
+        self.retry_log_deleter = RetryLogDeleter(dependencies, self.coordinators, self.admin)
         self.groups.retry_logs = self.retry_log_deleter
         self.member_notifier = MemberNotifier(self.coordinators, self.deliveries, self.rpc)
 

@@ -70,12 +70,6 @@ class MetadataView:
             )
         return self.image
 
-    async def latest_image(self) -> MetadataImage:
-        """Return an image with all changes that were committed before the call. Raises NotCaughtUpError."""
-        if not await self.catch_up():
-            raise NotCaughtUpError(f"node {self._node_id} cannot reach a controller: use another node or try again")
-        return self.current_image()
-
     async def refresh_topics(self, topics: Iterable[str]) -> bool:
         """Wait until this node knows topics that another node has just created.
 

@@ -111,6 +111,7 @@ class ProduceService:
         self.traffic = traffic or TrafficCounters()
         self._failed_batches = FailedBatches()
         self._find = partitions.find
+        self._require_open = partitions.require_open
         self._find_pending = partitions.find_pending
         self._pending_logs = partitions.pending_logs
         self._request_flush = partitions.request_flush
@@ -303,6 +304,7 @@ class ProduceService:
                 f"{request.topic} has the id {partition.identity.topic_id}, not {request.topic_id[:40]!r}: it was "
                 "deleted and recreated, so read its metadata again"
             )
+        self._require_open(partition)
         return partition
 
     def _refused(self, produced: Produced, error: OttlaError) -> Produced:

@@ -1,6 +1,11 @@
 """Finds the partitions that this broker serves to clients."""
 
-from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownTopicOrPartitionError
+from ottla.cluster.errors import (
+    NotLeaderOrFollowerError,
+    OffsetNotAvailableError,
+    RetryLogClosedError,
+    UnknownTopicOrPartitionError,
+)
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.pending_logs import PendingLogs
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -75,6 +80,27 @@ class ServedPartitions:
                 registration.leader,
                 registration.leader_epoch,
             )
+
+    def require_open(self, partition: Partition) -> None:
+        """Raise RetryLogClosedError if records that are appended now could be deleted unread."""
+        if self._metadata.image.is_closed(partition.identity.topic_id):
+            raise RetryLogClosedError(
+                f"the retry log {partition.topic} is being deleted, because its group no longer exists: start an app "
+                "of the group, and try again"
+            )
+
+    def require_final_end(self, topic: str, index: int, closed_at: int) -> None:
+        """Raise a retriable error unless the high watermark covers every append that a closed log may acknowledge.
+
+        Args:
+            closed_at: A metadata offset at which the log was closed. Later leaders have applied it, too.
+        """
+        partition = self.serve(topic, index)
+        partition.leader()
+        if self._metadata.image.offset < closed_at:
+            raise OffsetNotAvailableError(f"node {self._node_id} does not know yet that {topic} is closed: try again")
+        if partition.high_watermark < partition.log.log_end_offset:
+            raise OffsetNotAvailableError(f"{partition.name} has records that are not committed yet: try again")
 
     def serve(self, topic: str, index: int) -> Partition:
         """Return a partition of this broker without authorization. Raises UnknownTopicOrPartitionError,

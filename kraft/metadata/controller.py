@@ -38,6 +38,7 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.FenceBroker: brokers.fence,
     q.SettleBroker: brokers.settle,
     q.DeleteTopics: topics.delete_topics,
+    q.CloseRetryLog: topics.close_retry_log,
     q.DeleteRetryLog: topics.delete_retry_log,
     q.CreatePartitions: topics.create_partitions,
     q.AlterConfigs: configs.alter_configs,

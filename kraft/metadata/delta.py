@@ -25,13 +25,14 @@ V = TypeVar("V")
 class TopicDelta:
     """The partitions of one topic that a batch has created or changed."""
 
-    __slots__ = ("base", "changed", "name", "topic_id")
+    __slots__ = ("base", "changed", "closure", "name", "topic_id")
 
     def __init__(self, name: str, topic_id: UUID, base: TopicImage | None) -> None:
         self.name = name
         self.topic_id = topic_id
         self.base = base
         self.changed: dict[int, PartitionRegistration] = {}
+        self.closure = None if base is None else base.closure
 
     def partition(self, number: int) -> PartitionRegistration | None:
         """Return a partition as of the records so far."""
@@ -43,7 +44,7 @@ class TopicDelta:
     def freeze(self) -> TopicImage:
         """Return the topic as of the records so far."""
         old = {} if self.base is None else self.base.partitions
-        return TopicImage(self.name, self.topic_id, {**old, **self.changed})
+        return TopicImage(self.name, self.topic_id, {**old, **self.changed}, self.closure)
 
 
 class MetadataDelta:
@@ -266,6 +267,9 @@ class MetadataDelta:
         if self.config(resource):
             self.changed_configs[resource] = {}
 
+    def _retry_log_closure(self, record: r.RetryLogClosure) -> None:
+        self._topic_delta(record.topic_id).closure = record
+
     def _partition(self, record: r.PartitionRecord) -> None:
         topic = self._topic_delta(record.topic_id)
         assert topic.partition(record.partition) is None, record
@@ -362,6 +366,7 @@ class MetadataDelta:
         r.BrokerChange: _broker_change,
         r.Topic: _topic,
         r.RemoveTopic: _remove_topic,
+        r.RetryLogClosure: _retry_log_closure,
         r.PartitionRecord: _partition,
         r.PartitionChange: _partition_change,
         r.Config: _config,

@@ -24,6 +24,7 @@ from ottla.kraft.metadata.records import (
     ClusterId,
     Config,
     ConfigResource,
+    CoordinatorEpoch,
     DecoyKey,
     FeatureLevel,
     LastRestorePoint,
@@ -35,6 +36,7 @@ from ottla.kraft.metadata.records import (
     RemoteLogRecord,
     ResourceType,
     RestoreState,
+    RetryLogClosure,
     TermStart,
     Topic,
     UncleanElections,
@@ -42,6 +44,7 @@ from ottla.kraft.metadata.records import (
 )
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
 from ottla.kraft.metadata.scram import ScramCredentials
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 
 TERMS_KEPT = 1000
 """The number of recent terms whose first entries an image has. Positions in earlier terms cannot be checked."""
@@ -126,6 +129,12 @@ class TopicImage(Struct, frozen=True):
     name: str
     topic_id: UUID
     partitions: Mapping[int, PartitionRegistration]
+    closure: RetryLogClosure | None = None
+
+    @property
+    def closure_version(self) -> int:
+        """How often the topic was closed or opened again."""
+        return 0 if self.closure is None else self.closure.version
 
 
 class MetadataImage(Struct, frozen=True, kw_only=True):
@@ -197,6 +206,23 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
         for topic in self.topics_by_id.values():
             for number, partition in topic.partitions.items():
                 yield topic, number, partition
+
+    def is_current(self, coordinator: CoordinatorEpoch) -> bool:
+        """Return whether a coordinator's epoch still lasts."""
+        broker = self.brokers.get(coordinator.node_id)
+        partition = self.partition(OFFSETS_TOPIC, coordinator.offsets_partition)
+        return (
+            broker is not None
+            and broker.broker_epoch == coordinator.broker_epoch
+            and partition is not None
+            and (partition.leader, partition.leader_epoch) == (coordinator.node_id, coordinator.leader_epoch)
+        )
+
+    def is_closed(self, topic_id: UUID) -> bool:
+        """Return whether a topic is a retry log that may be deleted at any moment, and so refuses appends."""
+        topic = self.topics_by_id.get(topic_id)
+        closed_by = None if topic is None or topic.closure is None else topic.closure.closed_by
+        return closed_by is not None and self.is_current(closed_by)
 
     def remote_log(self, topic_id: UUID, partition: int) -> RemoteLog:
         """Return what object stores have of a partition."""
@@ -302,6 +328,8 @@ def _topic_records(image: MetadataImage) -> Iterator[Record]:
                 unclean_epoch=partition.unclean_epoch,
                 elr_epochs=partition.elr_epochs,
             )
+        if topic.closure is not None:
+            yield topic.closure
 
 
 def _security_records(image: MetadataImage) -> Iterator[Record]:

@@ -34,7 +34,7 @@ RELAY_LEVEL = 3
 SHARE_GROUPS_LEVEL = 4
 """The first level with share groups."""
 RETRY_LOG_DELETION_LEVEL = 4
-"""All leaders check the topic id that a writer names, so retry logs can be deleted with their groups."""
+"""All leaders refuse appends to a closed or recreated retry log, so retry logs can be deleted with their groups."""
 LATEST_METADATA_LEVEL = 4
 
 NO_LEADER = -1
@@ -53,6 +53,15 @@ class TermStart(NamedTuple):
 
     term_id: bytes
     offset: int
+
+
+class CoordinatorEpoch(NamedTuple):
+    """Identifies the time in which one broker process leads one partition of `__consumer_offsets`."""
+
+    node_id: int
+    broker_epoch: int
+    offsets_partition: int
+    leader_epoch: int
 
 
 class ResourceType(IntEnum):
@@ -159,6 +168,16 @@ class RemoveTopic(_Record, frozen=True, tag="remove_topic"):
     """A topic was deleted with its partitions and its configuration."""
 
     topic_id: UUID
+
+
+class RetryLogClosure(_Record, frozen=True, tag="retry_log_closure"):
+    """A group's coordinator has closed a retry log in order to delete it, or has opened it again. Level 4."""
+
+    topic_id: UUID
+    version: int
+    """Counts these records of the topic."""
+    closed_by: CoordinatorEpoch | None = None
+    """The log refuses appends while this epoch lasts, so a coordinator that fails leaves no log closed."""
 
 
 class PartitionRecord(_Record, frozen=True, tag="partition"):
@@ -327,6 +346,7 @@ Record = (
     | BrokerChange
     | Topic
     | RemoveTopic
+    | RetryLogClosure
     | PartitionRecord
     | PartitionChange
     | Config

@@ -16,6 +16,7 @@ from ottla.kraft.metadata.records import (
     NIL_ID,
     BrokerEndpoint,
     ConfigResource,
+    CoordinatorEpoch,
     LastRestorePoint,
     QuotaEntity,
 )
@@ -129,17 +130,23 @@ class DeleteTopics(_Request, frozen=True, tag="delete_topics"):
     names: tuple[str, ...]
 
 
-class DeleteRetryLog(_Request, frozen=True, tag="delete_retry_log"):
-    """Deletes a retry log, if the sender is still the coordinator of its group. Reply: Done."""
+class _RetryLogRequest(_Request, frozen=True):
+    """The controller refuses it from a former coordinator, and if the log was closed or opened in the meantime."""
 
     name: str
     topic_id: UUID
-    node_id: int
-    broker_epoch: int
-    offsets_partition: int
-    """The group's partition of `__consumer_offsets`."""
-    leader_epoch: int
-    """The sender's epoch as the leader of that partition."""
+    closure_version: int
+    coordinator: CoordinatorEpoch
+
+
+class CloseRetryLog(_RetryLogRequest, frozen=True, tag="close_retry_log"):
+    """Lets a retry log refuse appends, or accept them again. Reply: Done."""
+
+    is_closed: bool
+
+
+class DeleteRetryLog(_RetryLogRequest, frozen=True, tag="delete_retry_log"):
+    """Deletes a retry log that the sender has closed. Reply: Done."""
 
 
 class CreatePartitions(_Request, frozen=True, tag="create_partitions"):
@@ -445,6 +452,7 @@ ControllerRequest = (
     | UnregisterBrokerRequest
     | CreateTopics
     | DeleteTopics
+    | CloseRetryLog
     | DeleteRetryLog
     | CreatePartitions
     | AlterConfigs

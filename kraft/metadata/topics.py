@@ -22,9 +22,16 @@ from ottla.kraft.metadata.errors import (
     TopicExistsError,
     UnknownTopicError,
 )
-from ottla.kraft.metadata.records import Config, RemoveTopic, Topic
+from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL, Config, RemoveTopic, RetryLogClosure, Topic
 from ottla.kraft.metadata.replies import CreatedTopic, DeletedTopic, Done, TopicsCreated, TopicsDeleted
-from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteRetryLog, DeleteTopics, NewTopic
+from ottla.kraft.metadata.requests import (
+    CloseRetryLog,
+    CreatePartitions,
+    CreateTopics,
+    DeleteRetryLog,
+    DeleteTopics,
+    NewTopic,
+)
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, check_collision, check_new_name, collision_keys
 from ottla.kraft.metadata.topic_roles import check_deletable, check_extendable
 
@@ -118,22 +125,40 @@ def delete_topics(draft: Draft, request: DeleteTopics) -> ControllerResult:
     return draft.result(TopicsDeleted(topics=tuple(deleted)))
 
 
-def delete_retry_log(draft: Draft, request: DeleteRetryLog) -> ControllerResult:
-    """Delete a retry log by its id. A later coordinator may have admitted members, so a former one is refused.
+def close_retry_log(draft: Draft, request: CloseRetryLog) -> ControllerResult:
+    """Close a retry log, or open it again. Raises UnknownTopicError, FencedLeaderEpochError."""
+    draft.require_level(RETRY_LOG_DELETION_LEVEL, "the deletion of retry logs")
+    _check_retry_log_request(draft, request)
+    closed_by = request.coordinator if request.is_closed else None
+    draft.emit(RetryLogClosure(topic_id=request.topic_id, version=request.closure_version + 1, closed_by=closed_by))
+    return draft.result(Done())
 
-    Raises UnknownTopicError, FencedLeaderEpochError, and the errors of `Draft.caller`.
+
+def delete_retry_log(draft: Draft, request: DeleteRetryLog) -> ControllerResult:
+    """Delete a retry log that has been closed since its sender read it.
+
+    Raises UnknownTopicError, FencedLeaderEpochError.
     """
-    draft.caller(request.node_id, request.broker_epoch)
-    _, partition = draft.known_partition(OFFSETS_TOPIC, request.offsets_partition)
-    if (partition.leader, partition.leader_epoch) != (request.node_id, request.leader_epoch):
-        raise FencedLeaderEpochError(
-            f"{OFFSETS_TOPIC}-{request.offsets_partition} has the leader epoch {partition.leader_epoch}, not "
-            f"{request.leader_epoch}: its present leader decides about {request.name}"
-        )
-    if draft.delta.topic_id(request.name) != request.topic_id:
-        raise UnknownTopicError(f"topic {request.name!r} with the id {request.topic_id} was already deleted")
+    _check_retry_log_request(draft, request)
     draft.emit(RemoveTopic(topic_id=request.topic_id))
     return draft.result(Done())
+
+
+def _check_retry_log_request(draft: Draft, request: CloseRetryLog | DeleteRetryLog) -> None:
+    topic = draft.image.topics_by_id.get(request.topic_id)
+    if topic is None:
+        raise UnknownTopicError(f"topic {request.name!r} with the id {request.topic_id} was already deleted")
+    if not draft.image.is_current(request.coordinator):
+        raise FencedLeaderEpochError(
+            f"node {request.coordinator.node_id} no longer leads {OFFSETS_TOPIC}-"
+            f"{request.coordinator.offsets_partition} in the leader epoch {request.coordinator.leader_epoch}: the "
+            f"present leader decides about {request.name}"
+        )
+    if topic.closure_version != request.closure_version:
+        raise FencedLeaderEpochError(
+            f"{request.name} has the closure version {topic.closure_version}, not {request.closure_version}: it was "
+            "closed or opened in the meantime, so read it again"
+        )
 
 
 def create_partitions(draft: Draft, request: CreatePartitions) -> ControllerResult:

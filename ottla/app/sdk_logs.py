@@ -151,9 +151,9 @@ class SdkLogs:
                 raise RecordGoneError(str(error)) from error
             raise
 
-    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
+    async def topic_id(self, topic: str) -> str:
         """Return a topic's id. Raises BrokerError if there is no such topic."""
-        request = admin_pb2.GetMetadataRequest(topics=[topic], latest=latest)
+        request = admin_pb2.GetMetadataRequest(topics=[topic])
         reply = await self._view.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
         raise_error(reply.topics[0])
         return reply.topics[0].topic_id

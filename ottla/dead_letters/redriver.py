@@ -86,9 +86,10 @@ class Redriver:
         except BrokerError as error:
             if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise
-            raise self._no_retry_log(where, numbers[0]) from error
-        if view.is_closing:
-            raise self._no_retry_log(where, numbers[0])
+            raise NotRedrivableError(
+                f"dead letter {numbers[0]} cannot be redriven, because no app of group {self._group} has read "
+                f"{where.topic}-{where.partition}: start one with a handler for {where.topic}, and repeat the command"
+            ) from error
         await self.read_on()
         by_key: defaultdict[bytes | int, list[DeadLetterEntry]] = defaultdict(list)
         for number in numbers:
@@ -102,12 +103,6 @@ class Redriver:
         if written:
             await self._topic.decide(verdict, written)
         return len(written), [entry.number for group in groups[count:] for entry in group]
-
-    def _no_retry_log(self, where: TopicPartition, number: int) -> NotRedrivableError:
-        return NotRedrivableError(
-            f"dead letter {number} cannot be redriven, because no app of group {self._group} has read "
-            f"{where.topic}-{where.partition}: start one with a handler for {where.topic}, and repeat the command"
-        )
 
     def _redrive(self, entries: Sequence[DeadLetterEntry], verdict: DeadLetterVerdict) -> Redrive:
         if verdict is DeadLetterVerdict.DISCARDED:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from ottla.retries.core.redrive import Redrive
-from ottla.retries.core.retry_log_records import CLOSING, RetryLogRecord, RetryRecordType, read
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read
 from ottla.retries.ports import Logs, NewRecord, RecordGoneError
 
 NEVER = 1 << 63
@@ -22,15 +22,13 @@ class RetryLogView:
         self._claimed_at = NEVER
         self.claim = -1
         """The offset of the latest claim that was read."""
-        self.is_closing = False
-        """Whether that is a closing claim: the log may be deleted with everything that follows it."""
 
     async def read_on(self) -> None:
         """Read up to the end of the log."""
         log_id = await self._logs.topic_id(self._topic)
         if log_id != self._log_id:
             # Nothing that was read from a deleted log, or written to it, counts.
-            self._log_id, self.is_closing = log_id, False
+            self._log_id = log_id
             self._next = self._claimed_at = self.claim = -1
         while True:
             try:
@@ -48,7 +46,7 @@ class RetryLogView:
             for record in records:
                 mark = read(record.headers)
                 if mark is not None and mark.kind is RetryRecordType.CLAIM:
-                    self.claim, self.is_closing = record.offset, mark.how == CLOSING
+                    self.claim = record.offset
                     self._claimed_at = min(self._claimed_at, record.offset)
             self._next = records[-1].offset + 1
 

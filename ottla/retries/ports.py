@@ -56,12 +56,8 @@ class Logs(Protocol):
         """Read from an offset on, at least one record; none at the end. Raises RecordGoneError."""
         ...
 
-    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
-        """Return a topic's id. Raises an error with the code UNKNOWN_TOPIC_OR_PARTITION if there is no such topic.
-
-        Args:
-            latest: Ask the controller, because a node may not know yet that the topic was deleted.
-        """
+    async def topic_id(self, topic: str) -> str:
+        """Return a topic's id. Raises an error with the code UNKNOWN_TOPIC_OR_PARTITION if there is no such topic."""
         ...
 
     async def start(self, topic: str, partition: int) -> int:

@@ -58,9 +58,6 @@ class RetryLog:
         await self._read_into(retry_state, self._claimed_at)
         if (retry_state.claim, retry_state.owner) != (self._claimed_at, member):
             raise FencedError(f"{self!r} was cleaned or recreated while it was read")
-        # The replicas of a deleted log accept records until they learn of the deletion.
-        if retry_state.has_closing_claim and await self._logs.topic_id(self._topic, latest=True) != log_id:
-            raise FencedError(f"{self!r} was deleted and recreated")
         self._claim_seen = self._claimed_at
         return retry_state
 

@@ -213,7 +213,7 @@ class MemoryCluster:
         """Create a topic with as many partitions as another one."""
         self.widen(name, 1 if like is None else len(self.topics[like]))
 
-    async def topic_id(self, topic: str, *, latest: bool = False) -> str:  # noqa: ARG002
+    async def topic_id(self, topic: str) -> str:
         """Return the topic's id."""
         return self.ids[topic]
 

@@ -25,6 +25,9 @@ class Served(ServedPartitions):
     def require_in_sync(self, partition: Partition) -> None:
         """All partitions of a test are in sync."""
 
+    def require_open(self, partition: Partition) -> None:
+        """No topic of a test is closed."""
+
     def serve(self, topic: str, index: int) -> Partition:
         return self._found(topic, index)
 

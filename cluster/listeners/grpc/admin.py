@@ -79,7 +79,7 @@ class GrpcAdmin(GrpcBackups):
         """
         certain = await self._admin.refresh_topics(name for name in request.topics if name)
         try:
-            image = await self._admin.latest_image() if request.latest else self._admin.current_image()
+            image = self._admin.current_image()
         except OttlaError as error:
             await abort(context, error)
         names = dict.fromkeys(request.topics) or sorted(image.topics_by_name)

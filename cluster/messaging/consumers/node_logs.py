@@ -79,10 +79,9 @@ class NodeLogs:
                 return records
             offset = reply.next_offset
 
-    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
-        """Return a topic's id. Raises UnknownTopicError, and with `latest` NotCaughtUpError."""
-        view = self._node.metadata_view
-        topic_image = (await view.latest_image() if latest else view.image).topics_by_name.get(topic)
+    async def topic_id(self, topic: str) -> str:
+        """Return a topic's id. Raises UnknownTopicError."""
+        topic_image = self._node.metadata_view.image.topics_by_name.get(topic)
         if topic_image is None:
             raise UnknownTopicError(f"there is no topic {topic!r} any more")
         return str(topic_image.topic_id)
@@ -95,9 +94,9 @@ class NodeLogs:
         """Return the offset of the next record."""
         return (await self._node.leaders.call(GetOffsetRange(topic, partition))).end
 
-    async def offset_range(self, topic: str, partition: int) -> tuple[int, int]:
-        """Return `start` and `end` with one request."""
-        answer = await self._node.leaders.call(GetOffsetRange(topic, partition))
+    async def offset_range(self, topic: str, partition: int, closed_at: int = -1) -> tuple[int, int]:
+        """Return `start` and `end` with one request. `closed_at` is as in `GetOffsetRange`."""
+        answer = await self._node.leaders.call(GetOffsetRange(topic, partition, closed_at=closed_at))
         return answer.start, answer.end
 
     async def stable_end(self, topic: str, partition: int) -> int:

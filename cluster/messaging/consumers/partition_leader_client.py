@@ -13,6 +13,7 @@ from ottla.cluster.services.fetch import FetchPosition, FetchService, Isolation
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
+from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 
@@ -35,6 +36,8 @@ class GetOffsetRange(msgspec.Struct, frozen=True, tag=True):
     topic: str
     partition: int
     stable: bool = False
+    closed_at: int = -1
+    """For a closed retry log, a metadata offset at which it was closed. The leader answers when the end is final."""
 
 
 class DeleteRecordsBefore(msgspec.Struct, frozen=True, tag=True):
@@ -67,12 +70,14 @@ class PartitionLeaderClient:
     def __init__(
         self,
         metadata_view: MetadataView,
+        partitions: ServedPartitions,
         fetch: FetchService,
         offsets: OffsetService,
         delete_records: DeleteRecordsService,
         peers: PeerRpc,
     ) -> None:
         self._metadata_view = metadata_view
+        self._partitions = partitions
         self._fetch = fetch
         self._offsets = offsets
         self._delete_records = delete_records
@@ -130,6 +135,8 @@ class PartitionLeaderClient:
 
     async def _offset_range(self, query: GetOffsetRange) -> LeaderAnswer:
         where = query.topic, query.partition
+        if query.closed_at >= 0:
+            self._partitions.require_final_end(*where, query.closed_at)
         start = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.EARLIEST, -1)
         isolation = Isolation.READ_COMMITTED if query.stable else Isolation.READ_UNCOMMITTED
         end = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.LATEST, -1, isolation)

@@ -3,11 +3,10 @@
 from enum import StrEnum
 
 from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL
-from ottla.records.record import Header, Record
+from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core import dead_letter_records, retry_log_records
 from ottla.retries.core.dead_letter_records import DeadLetterDecision, DeadLetterRecord, DeadLetterVerdict
-from ottla.retries.core.retry_log_records import CLOSING, RetryLogRecord, RetryRecordType
 from ottla.retries.core.retry_log_state import RetryLogState
 
 
@@ -18,8 +17,7 @@ class KeepReason(StrEnum):
     DEAD_LETTERS_WAIT = "the group has dead letters that wait, and a redrive needs this topic"
     OTHER_RECORDS = "it has records that are not those of this group's retry log"
     NEVER_USED = "no member has written to it, so it may belong to somebody else"
-    CLAIMED_AGAIN = "a former member has just claimed it; it is checked again later"
-    UNREADABLE = "it or the dead letters cannot be read or written now; it is checked again later"
+    UNREADABLE = "it or the dead letters cannot be read now; it is checked again later"
     NOT_CHECKED = "it is being checked, and is deleted if nothing waits in it"
     LOW_LEVEL = f"retry logs are deleted from the metadata level {RETRY_LOG_DELETION_LEVEL} on"
     RESTORING = "the cluster is being restored; it is checked again later"
@@ -61,23 +59,12 @@ class PartitionContents:
         """Whether the partition has a claim."""
         return self._state.claim >= 0
 
-    def closing_claim(self, group: str) -> list[Header]:
-        """Return the headers of a claim that fences all earlier ones, and changes nothing else."""
-        # With another source, the next owner would move the waiting records to the dead letters.
-        return RetryLogRecord(RetryRecordType.CLAIM, how=CLOSING, source=self._state.source, group=group).headers()
-
-    def keep_reason(self, closing_claim: int | None = None) -> KeepReason | None:
-        """Return why the log must stay, or None if this partition has no reason.
-
-        Args:
-            closing_claim: The offset of the closing claim, once it is written.
-        """
+    def keep_reason(self) -> KeepReason | None:
+        """Return why the log must stay, or None if this partition has no reason."""
         if self.has_other_records:
             return KeepReason.OTHER_RECORDS
         if self._state.orphans or next(self._state.waiting(), None) is not None:
             return KeepReason.RECORDS_WAIT
-        if closing_claim is not None and (self._state.claim, self._state.owner) != (closing_claim, CLOSING):
-            return KeepReason.CLAIMED_AGAIN
         return None
 
 

@@ -1,20 +1,18 @@
 """Deletes the retry logs of groups that no longer exist, on the groups' coordinator (decision 0021).
 
-Nothing is stored about a deletion: each coordinator looks for retry logs without a group, so it also finishes what a
-crash has interrupted. Three rules make sure that no record waits in a log when it is deleted:
-
-- A closing claim in each partition fences all earlier writers. The log is read up to it.
-- From before that claim until the log's replicas know the outcome, this node lets no member join the group. Only a
-  member can commit an offset beyond a record that it has copied to the log.
-- The controller deletes the log by its id, and only while this node is still the coordinator.
+Each coordinator looks for retry logs without a group, so it also finishes what a crash has interrupted. One rule makes
+sure that no acknowledged record is deleted unprocessed, whoever wrote it: a log is closed, so that its leaders refuse
+all appends, before it is read for the last time. The controller deletes it only if it has been closed ever since.
 """
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from uuid import UUID
+
+from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.coordination.shard import CoordinatorShard
@@ -36,11 +34,9 @@ from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
-from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL
-from ottla.kraft.metadata.requests import DeleteRetryLog
-from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL, CoordinatorEpoch
+from ottla.kraft.metadata.requests import CloseRetryLog, DeleteRetryLog
 from ottla.retries import topic_names
-from ottla.retries.ports import NewRecord
 
 log = get_logger("consumers")
 
@@ -49,7 +45,7 @@ SEARCH_S = 30.0
 MAX_PAUSE_S = 3600.0
 """The pause between the checks of a log that stays doubles up to this time, because each check reads the log."""
 CLOSE_S = 10.0
-"""How long members may be refused while the closing claims are written and read."""
+"""How long a log may refuse appends while it is read."""
 RETRY_S = 0.2
 GROUPS_AT_ONCE = 4
 READ_BYTES = 64 << 10
@@ -79,15 +75,7 @@ class _KnownLog:
 class RetryLogDeleter:
     """Deletes retry logs in which nothing waits; implements `RetryLogDeletion`."""
 
-    def __init__(
-        self,
-        node: ConsumerDependencies,
-        coordinators: Coordinators,
-        admin: AdminService,
-        wait_until_applied: Callable[[Collection[int]], Awaitable[None]],
-    ) -> None:
-        """`wait_until_applied` returns when no serving node of those given has older metadata than this one."""
-        self._wait_until_applied = wait_until_applied
+    def __init__(self, node: ConsumerDependencies, coordinators: Coordinators, admin: AdminService) -> None:
         self._node = node
         self._coordinators = coordinators
         self._admin = admin
@@ -179,7 +167,6 @@ class RetryLogDeleter:
             await asyncio.wait((task,), timeout=max_wait_s)
 
     async def _delete_all(self, group: str, retry_logs: Sequence[TopicImage]) -> None:
-        logs = NodeLogs(self._node)
         try:
             async with self._slots:
                 for topic in retry_logs:
@@ -187,7 +174,7 @@ class RetryLogDeleter:
                     if known is None:
                         continue
                     try:
-                        reason = await self._delete(group, topic, known, logs)
+                        reason = await self._delete(group, topic, known)
                     except (OttlaError, TimeoutError) as error:
                         self._log_failure(topic, error)
                         reason = KeepReason.UNREADABLE
@@ -196,18 +183,17 @@ class RetryLogDeleter:
                             log.info("a retry log without a group stays", topic=topic.name, reason=str(reason))
                         known.postpone(reason)
         finally:
-            logs.stop_senders()
             del self._running[group]
 
-    async def _delete(self, group: str, topic: TopicImage, known: _KnownLog, logs: NodeLogs) -> KeepReason | None:
+    async def _delete(self, group: str, topic: TopicImage, known: _KnownLog) -> KeepReason | None:
         """Delete one log, or return why it stays. Raises OttlaError and TimeoutError."""
         image = self._admin.image
         if image.metadata_level < RETRY_LOG_DELETION_LEVEL:
             return KeepReason.LOW_LEVEL
         if image.restore.key and not image.restore.is_complete:
             return KeepReason.RESTORING
-        # The log is read first, so that nothing is appended to one that stays, and members are refused only briefly.
-        reader = _RetryLogReader(logs, group, topic)
+        # The log is read first, so that one that stays is not closed.
+        reader = _RetryLogReader(NodeLogs(self._node), group, topic.topic_id)
         if reason := await reader.keep_reason(image):
             return reason
         if not reader.is_claimed and not (known.saw_group_end and _has_own_settings(image, topic)):
@@ -215,35 +201,53 @@ class RetryLogDeleter:
         shard = self._shard_without(group)
         if shard is None:
             return KeepReason.NOT_CHECKED
-        request = DeleteRetryLog(
-            name=topic.name,
-            topic_id=topic.topic_id,
-            node_id=self._node.incarnation.node_id,
-            broker_epoch=self._node.incarnation.broker_epoch,
-            offsets_partition=shard.partition.identity.partition,
-            leader_epoch=shard.leader_epoch,
+        incarnation = self._node.incarnation
+        coordinator = CoordinatorEpoch(
+            incarnation.node_id, incarnation.broker_epoch, shard.partition.identity.partition, shard.leader_epoch
         )
+        # An app of 0.1.0 creates the log when it has joined, and never again.
         with self._coordinators.refusing_members(group):
-            async with asyncio.timeout(CLOSE_S):
-                await reader.append_closing_claims()
-                if reason := await reader.keep_reason(await self._admin.latest_image()):
-                    return reason
-            await self._send_until_decided(request)
-            # An app of 0.1.0 names no topic id, so replicas that have missed the deletion would accept its records.
-            await self._wait_until_applied({node for part in topic.partitions.values() for node in part.replicas})
-        if topic.topic_id in self._admin.image.topics_by_id:
-            return KeepReason.NOT_CHECKED
+            if reason := await self._close_and_delete(topic, coordinator, reader):
+                return reason
         log.info("retry log deleted: its group no longer exists", topic=topic.name)
         return None
 
-    async def _send_until_decided(self, request: DeleteRetryLog) -> None:
-        """Return when the log is deleted, or no copy of the request can succeed any more."""
+    async def _close_and_delete(
+        self, topic: TopicImage, coordinator: CoordinatorEpoch, reader: "_RetryLogReader"
+    ) -> KeepReason | None:
+        """Delete a log if nothing waits in it once it is closed. Otherwise open it again, and return why it stays."""
+        version = self._admin.image.topics_by_id.get(topic.topic_id, topic).closure_version
+        close = CloseRetryLog(
+            name=topic.name, topic_id=topic.topic_id, closure_version=version, coordinator=coordinator, is_closed=True
+        )
+        await self._send_until_decided(close)
+        reopen = replace(close, closure_version=version + 1, is_closed=False)
+        if not self._admin.image.is_closed(topic.topic_id):
+            return KeepReason.NOT_CHECKED
+        try:
+            async with asyncio.timeout(CLOSE_S):
+                reason = await reader.keep_reason(self._admin.image)
+        except (OttlaError, TimeoutError):
+            await self._send_until_decided(reopen)
+            raise
+        if reason is not None:
+            await self._send_until_decided(reopen)
+            return reason
+        await self._send_until_decided(
+            DeleteRetryLog(
+                name=topic.name, topic_id=topic.topic_id, closure_version=version + 1, coordinator=coordinator
+            )
+        )
+        return KeepReason.NOT_CHECKED if topic.topic_id in self._admin.image.topics_by_id else None
+
+    async def _send_until_decided(self, request: CloseRetryLog | DeleteRetryLog) -> None:
+        """Return when the request has succeeded, or no copy of it can succeed any more."""
         while _may_succeed(self._admin.image, request):
             try:
                 await self._admin.change(THIS_BROKER, request, None)
             except OttlaError as error:
                 self._node.lines.write(
-                    logging.INFO, "a retry log is not deleted yet", topic=request.name, reason=str(error)
+                    logging.INFO, "a retry log is not changed yet", topic=request.name, reason=str(error)
                 )
                 await asyncio.sleep(RETRY_S)
 
@@ -253,30 +257,18 @@ class RetryLogDeleter:
 
 
 class _RetryLogReader:
-    """Reads a retry log and its group's dead letters, before and after the closing claims."""
+    """Reads a retry log and its group's dead letters, before and after the log is closed."""
 
-    def __init__(self, logs: NodeLogs, group: str, topic: TopicImage) -> None:
+    def __init__(self, logs: NodeLogs, group: str, topic_id: UUID) -> None:
         self._logs = logs
         self._group = group
-        self._topic = topic
-        self._partitions = {number: PartitionContents(topic.name) for number in topic.partitions}
+        self._topic_id = topic_id
         self._dead_letters: dict[UUID, DeadLetterContents] = {}
         """By the id of their topic, which may be recreated between two reads."""
-        self._closing_claims: dict[int, int] = {}
-
-    @property
-    def is_claimed(self) -> bool:
-        return any(contents.is_claimed for contents in self._partitions.values())
-
-    async def append_closing_claims(self) -> None:
-        sent = {}
-        for number, contents in self._partitions.items():
-            claim = NewRecord(None, None, contents.closing_claim(self._group), topic_id=str(self._topic.topic_id))
-            sent[number] = await self._logs.send(self._topic.name, number, claim)
-        self._closing_claims = {number: await offset for number, offset in sent.items()}
+        self.is_claimed = False
 
     async def keep_reason(self, image: MetadataImage) -> KeepReason | None:
-        """Read the new records, and return why the log must stay, or None."""
+        """Read the whole log and the new dead letters, and return why the log must stay, or None."""
         # A redrive is appended to the retry log before its dead letter stops waiting. So one of the two reads sees it.
         topic = image.topics_by_name.get(topic_names.dead_letters(self._group))
         if topic is not None:
@@ -284,18 +276,30 @@ class _RetryLogReader:
             await _read_on(self._logs, topic.name, 0, dead_letters)
             if reason := dead_letters.keep_reason():
                 return reason
-        for number, contents in self._partitions.items():
-            await _read_on(self._logs, self._topic.name, number, contents)
-            if reason := contents.keep_reason(self._closing_claims.get(number)):
+        retry_log = image.topics_by_id.get(self._topic_id)
+        if retry_log is None:
+            return KeepReason.NOT_CHECKED
+        closed_at = image.offset if image.is_closed(self._topic_id) else -1
+        for number in retry_log.partitions:
+            contents = PartitionContents(retry_log.name)
+            end = await _read_on(self._logs, retry_log.name, number, contents, closed_at)
+            self.is_claimed |= contents.is_claimed
+            if reason := contents.keep_reason():
                 return reason
+            if contents.read_to < end:
+                # A new leader does not know yet that the rest is committed.
+                return KeepReason.UNREADABLE
         return None
 
 
 async def _read_on(
-    logs: NodeLogs, topic: str, partition: int, contents: PartitionContents | DeadLetterContents
-) -> None:
-    """Read up to the present end of a partition, or its first record that is not Ottla's. Raises OttlaError."""
-    start, end = await logs.offset_range(topic, partition)
+    logs: NodeLogs, topic: str, partition: int, contents: PartitionContents | DeadLetterContents, closed_at: int = -1
+) -> int:
+    """Read up to the present end of a partition, or its first record that is not Ottla's. Returns that end.
+
+    Raises OttlaError.
+    """
+    start, end = await logs.offset_range(topic, partition, closed_at)
     yield_budget = YieldBudget()
     contents.read_to = contents.read_to or start
     while contents.read_to < end and (records := await logs.read(topic, partition, contents.read_to, READ_BYTES)):
@@ -303,7 +307,8 @@ async def _read_on(
             await yield_budget.pause()
             contents.read(record)
         if isinstance(contents, PartitionContents) and contents.has_other_records:
-            return
+            break
+    return end
 
 
 def _has_own_settings(image: MetadataImage, topic: TopicImage) -> bool:
@@ -311,12 +316,8 @@ def _has_own_settings(image: MetadataImage, topic: TopicImage) -> bool:
     return CONFIGS.items() <= image.configs.get(topic_resource(topic.name), {}).items()
 
 
-def _may_succeed(image: MetadataImage, request: DeleteRetryLog) -> bool:
-    broker, partition = image.brokers.get(request.node_id), image.partition(OFFSETS_TOPIC, request.offsets_partition)
+def _may_succeed(image: MetadataImage, request: CloseRetryLog | DeleteRetryLog) -> bool:
+    topic = image.topics_by_id.get(request.topic_id)
     return (
-        request.topic_id in image.topics_by_id
-        and broker is not None
-        and broker.broker_epoch == request.broker_epoch
-        and partition is not None
-        and (partition.leader, partition.leader_epoch) == (request.node_id, request.leader_epoch)
+        topic is not None and topic.closure_version == request.closure_version and image.is_current(request.coordinator)
     )

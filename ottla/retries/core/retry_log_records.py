@@ -21,8 +21,6 @@ TIMESTAMP = f"{PREFIX}timestamp"
 _INTEGER = re.compile(rb"-?\d{1,19}")
 FROM_SOURCE = -1
 """Stands for the number of a dead letter if the record came from the source and was not given up since."""
-CLOSING = "closing"
-"""Stands for the member in the claim that a node writes before it deletes the log."""
 
 
 class RetryRecordType(StrEnum):
@@ -30,8 +28,8 @@ class RetryRecordType(StrEnum):
 
     CLAIM = "claim"
     """A member owns the source's partition from now on. `offset` is the group's committed offset. `source` is the
-    topic's id: a topic that was deleted and recreated has other records at the same offsets. `how` is the member, or
-    `CLOSING`. `group` is the group's name, of which the log's name may have only a hash.
+    topic's id: a topic that was deleted and recreated has other records at the same offsets. `how` is the member.
+    `group` is the group's name, of which the log's name may have only a hash.
     """
     LEFT = "left"
     """The owner has left properly."""

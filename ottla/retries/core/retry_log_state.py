@@ -7,7 +7,7 @@ import msgspec
 
 from ottla.retries.core import redrive
 from ottla.retries.core.attempts import ALONE, NOT_YET, RUNNING, Attempts
-from ottla.retries.core.retry_log_records import CLOSING, FROM_SOURCE, Resolution, RetryLogRecord, RetryRecordType
+from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution, RetryLogRecord, RetryRecordType
 
 
 class RecordLocation(NamedTuple):
@@ -40,8 +40,6 @@ class RetryLogState:
         """The offset of the latest claim: its writer owns the partition."""
         self.owner = ""
         """The writer of that claim."""
-        self.has_closing_claim = False
-        """Whether a node has begun to delete the log at some time."""
         self.claims_in_vain = 0
         """How many owners in a row have claimed the partition without making progress or leaving properly."""
         self.tried: dict[int, Attempts] = {}
@@ -75,7 +73,6 @@ class RetryLogState:
             self.claims_in_vain = self.claims_in_vain + 1 if in_vain else 0
             self.claim, self._claimed_at = at, mark.offset
             self.owner = mark.how
-            self.has_closing_claim |= mark.how == CLOSING
             if mark.source != self.source:
                 self._reset_for_new_topic(mark.source)
             return

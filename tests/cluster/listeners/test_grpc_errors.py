@@ -57,6 +57,7 @@ TABLE = {
     "UnusableCopyError": (56, False, CODE.UNAVAILABLE),
     "UnreadableFileError": (56, False, CODE.UNAVAILABLE),
     "DataDirectoryError": (56, False, CODE.UNAVAILABLE),
+    "RetryLogClosedError": (100, False, CODE.NOT_FOUND),
     "TopicRecreatedError": (100, False, CODE.NOT_FOUND),
     "UnknownLeaderEpochError": (75, True, CODE.UNAVAILABLE),
     "UnsupportedCompressionError": (76, False, CODE.INVALID_ARGUMENT),

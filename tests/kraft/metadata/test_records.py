@@ -24,6 +24,7 @@ KINDS: list[Any] = [
     r.BrokerChange,
     r.Topic,
     r.RemoveTopic,
+    r.RetryLogClosure,
     r.PartitionRecord,
     r.PartitionChange,
     r.Config,
@@ -66,6 +67,7 @@ VALUES = {
     r.QuotaEntity: st.lists(
         st.builds(r.QuotaPart, st.text(max_size=9), st.none() | st.text(max_size=9)), max_size=2
     ).map(tuple),
+    r.CoordinatorEpoch | None: st.none() | st.builds(r.CoordinatorEpoch, ids, ids, ids, ids),
     float | None: st.none() | st.floats(1, 2**53),
     str | None: st.none() | st.text(max_size=20),
     tuple[int, ...] | None: st.none() | sets,
@@ -102,6 +104,7 @@ def test_the_names_of_record_types_never_change() -> None:
         "broker_change": "BrokerChange",
         "topic": "Topic",
         "remove_topic": "RemoveTopic",
+        "retry_log_closure": "RetryLogClosure",
         "partition": "PartitionRecord",
         "partition_change": "PartitionChange",
         "config": "Config",

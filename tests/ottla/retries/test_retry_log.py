@@ -2,7 +2,7 @@
 
 import pytest
 
-from ottla.retries.core.retry_log_records import CLOSING, RetryLogRecord, RetryRecordType
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.ports import FencedError, NewRecord
 from ottla.retries.retry_log import RetryLog
@@ -17,13 +17,6 @@ def claim_of(member: str) -> NewRecord:
     return NewRecord(None, None, RetryLogRecord(RetryRecordType.CLAIM, how=member).headers())
 
 
-class LateReplicas(MemoryCluster):
-    """Only the controller knows that the log was recreated."""
-
-    async def topic_id(self, topic: str, *, latest: bool = False) -> str:
-        return "new" if latest else "old"
-
-
 class LateReader(MemoryCluster):
     """Readers get the records of the log's predecessor."""
 
@@ -31,14 +24,6 @@ class LateReader(MemoryCluster):
         predecessor = MemoryPartition()
         predecessor.append(claim_of("former/1"), 0)
         return MemoryLogReader(predecessor, start)
-
-
-async def test_a_claim_after_a_closing_claim_counts_only_if_the_log_still_exists() -> None:
-    logs = LateReplicas()
-    logs.append(LOG, 0, claim_of(CLOSING))
-    with pytest.raises(FencedError, match="deleted"):
-        await RetryLog(logs, SOURCE, logs.clock).claim(0, "a/1", "", "old")
-    assert (await RetryLog(logs, SOURCE, logs.clock).claim(0, "a/2", "", "new")).owner == "a/2"
 
 
 async def test_a_member_must_read_its_own_claim() -> None:

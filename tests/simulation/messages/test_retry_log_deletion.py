@@ -19,19 +19,22 @@ from ottla.cluster.messaging.consumers import pulled_group
 from ottla.cluster.messaging.consumers.group_topics import CONFIGS
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.retry_log_contents import KeepReason
-from ottla.cluster.messaging.consumers.retry_log_deleter import SEARCH_S
+from ottla.cluster.messaging.consumers.retry_log_deleter import CLOSE_S, SEARCH_S
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.dead_letters.errors import NotRedrivableError
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.delta import MetadataDelta
+from ottla.kraft.metadata.image import EMPTY_IMAGE, snapshot_records
 from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL, RestoreState
-from ottla.kraft.metadata.requests import DeleteRetryLog, UpdateMetadataLevel
+from ottla.kraft.metadata.requests import CloseRetryLog, DeleteRetryLog, UpdateMetadataLevel
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.retries import topic_names
-from ottla.retries.core.retry_log_records import CLOSING, RetryLogRecord, RetryRecordType, read
+from ottla.retries.core.redrive import Redrive, RedrivenRecord
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read
 from ottla.retries.ports import NewRecord
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import connect_clients
@@ -48,6 +51,8 @@ LOG, DEAD_LETTERS = topic_names.retry_log(GROUP, TOPIC), topic_names.dead_letter
 LIMIT_S = 6 * SEARCH_S
 LATER = Retry(10, "10h", in_memory=1)
 GIVE_UP = Retry(1, outage_timeout="0s")
+COPY = NewRecord(b"bob", b"2", RetryLogRecord(RetryRecordType.IN_RETRY_LOG, claim=0, offset=7).headers())
+"""A failed record that a former member copies to the log."""
 
 
 class Lab:
@@ -69,8 +74,18 @@ class Lab:
     def coordinator(self) -> int:
         return self.broker.image.topics_by_name[OFFSETS_TOPIC].partitions[0].leader
 
+    @property
+    def leader(self) -> Broker:
+        """The leader of the retry log's first partition."""
+        node_id = self.broker.image.topics_by_name[LOG].partitions[0].leader
+        return next(broker for broker in self.cluster.brokers() if broker.node_id == node_id)
+
     def exists(self, topic: str = LOG) -> bool:
         return topic in self.broker.image.topics_by_name
+
+    @property
+    def is_closed(self) -> bool:
+        return self.broker.image.is_closed(self.broker.image.topics_by_name[LOG].topic_id)
 
     async def until_deleted(self, topic: str = LOG) -> None:
         await until(lambda: not self.exists(topic), LIMIT_S, f"the deletion of {topic}")
@@ -158,16 +173,20 @@ class HeldDeletions:
         self._is_released = True
 
 
-def before_closing_claim(monkeypatch: pytest.MonkeyPatch, action: Callable[[], Awaitable[object]]) -> None:
-    """Let something happen after the first read of the retry log."""
-    send, actions = NodeLogs.send, [action]
+def before_closing(monkeypatch: pytest.MonkeyPatch, action: Callable[[], Awaitable[object]]) -> list[CloseRetryLog]:
+    """Let something happen after the first read of the retry log. Returns the requests that close or open it."""
+    change = AdminService.change
+    requests: list[CloseRetryLog] = []
 
-    async def delayed(logs: NodeLogs, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
-        if actions and (mark := read(record.headers)) and mark.how == CLOSING:
-            await actions.pop()()
-        return await send(logs, topic, partition, record)
+    async def delayed(admin: AdminService, caller: Any, request: Any, *more: Any, **options: Any) -> object:
+        if isinstance(request, CloseRetryLog):
+            requests.append(request)
+            if len(requests) == 1:
+                await action()
+        return await change(admin, caller, request, *more, **options)
 
-    monkeypatch.setattr(NodeLogs, "send", delayed)
+    monkeypatch.setattr(AdminService, "change", delayed)
+    return requests
 
 
 async def test_the_log_of_pull_is_deleted_with_its_group_and_created_again() -> None:
@@ -268,48 +287,62 @@ async def test_no_log_is_deleted_during_a_restore(monkeypatch: pytest.MonkeyPatc
         assert (await lab.admin.delete_group(GROUP))[LOG] == KeepReason.RESTORING
 
 
-async def test_a_record_that_a_former_member_appends_before_the_closing_claim_keeps_the_log(
-    monkeypatch: pytest.MonkeyPatch,
+async def test_a_log_that_gets_a_record_before_it_is_closed_is_opened_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running() as lab:
+        await lab.run_app()
+        requests = before_closing(monkeypatch, lambda: lab.append(LOG, COPY))
+        assert (await lab.admin.delete_group(GROUP))[LOG] == KeepReason.RECORDS_WAIT
+        with pytest.raises(OttlaError, match="closed or opened in the meantime"):
+            await lab.broker.admin.change(THIS_BROKER, requests[0], None)
+        await asyncio.sleep(2 * SEARCH_S)
+        await lab.append(LOG, COPY)
+
+
+@pytest.mark.parametrize("commit_s", [2, 2 * CLOSE_S])
+async def test_a_record_that_is_acknowledged_after_the_log_is_closed_keeps_it(
+    commit_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running() as lab:
         await lab.run_app()
-        copy = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, claim=0, offset=7)
-        before_closing_claim(monkeypatch, lambda: lab.append(LOG, NewRecord(b"bob", b"2", copy.headers())))
+        partition, sent = lab.leader.partitions.serve(LOG, 0), []
+
+        async def append_without_commit() -> None:
+            partition.hold_commits()
+            asyncio.get_running_loop().call_later(commit_s, partition.release_commits)
+            sent.append(await lab.logs.send(LOG, 0, COPY))
+            await until(lambda: partition.has_waiters, LIMIT_S, "the append")
+
+        before_closing(monkeypatch, append_without_commit)
         await lab.admin.delete_group(GROUP)
+        await sent[0]
         await asyncio.sleep(2 * SEARCH_S)
-        first, *_, closing = await lab.marks()
-        assert (closing.how, closing.source) == (CLOSING, first.source)
+        assert lab.exists()
+        assert not lab.is_closed
+
+
+async def test_a_log_stays_while_its_leader_does_not_know_that_it_is_closed() -> None:
+    async with running() as lab:
+        await lab.run_app()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(lab.leader.partitions, "_metadata", MetadataCache(lab.leader.image))
+            await lab.admin.delete_group(GROUP)
+            await asyncio.sleep(2 * SEARCH_S)
+            assert lab.exists()
+        await lab.until_deleted()
 
 
 async def test_a_member_that_joins_during_the_deletion_gets_a_new_log(monkeypatch: pytest.MonkeyPatch) -> None:
     async with running() as lab:
         await lab.run_app()
-        deletions = HeldDeletions(monkeypatch)
+        deletions, log_id = HeldDeletions(monkeypatch), await lab.logs.topic_id(LOG)
         await lab.admin.delete_group(GROUP)
         asyncio.get_running_loop().call_later(10, deletions.release)
         async with lab.app(LATER):
-            await asyncio.sleep(15)
+            await asyncio.sleep(5)
+            assert not await lab.admin.groups()
+            await asyncio.sleep(10)
             await lab.until_copied()
-        assert CLOSING not in [mark.how for mark in await lab.marks()]
-
-
-@pytest.mark.parametrize("is_killed", [False, True])
-async def test_no_member_joins_while_a_replica_may_serve_the_deleted_log(is_killed: bool) -> None:
-    async with running() as lab:
-        await lab.run_app()
-        behind = next(broker for broker in lab.cluster.brokers() if broker.node_id != lab.coordinator)
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(behind.leaderless, "_metadata", MetadataCache(behind.image))
-            await lab.admin.delete_group(GROUP)
-            await lab.until_deleted()
-            async with asyncio.TaskGroup() as tasks:
-                joining = tasks.create_task(lab.run_app())
-                await asyncio.sleep(10)
-                assert not joining.done()
-                if is_killed:
-                    await lab.cluster.kill(behind.node_id)
-                else:
-                    patch.undo()
+        assert await lab.logs.topic_id(LOG) != log_id
 
 
 async def test_the_late_request_of_a_former_coordinator_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -318,6 +351,10 @@ async def test_the_late_request_of_a_former_coordinator_is_refused(monkeypatch: 
         deletions, former = HeldDeletions(monkeypatch), lab.coordinator
         await lab.admin.delete_group(GROUP)
         await until(lambda: deletions.requests, LIMIT_S, "the request to delete the log")
+        # A node that starts from a snapshot must refuse appends, too.
+        restored = MetadataDelta(EMPTY_IMAGE)
+        restored.replay_all(snapshot_records(lab.broker.image))
+        assert restored.apply(0, 0).is_closed(deletions.requests[0].topic_id)
         lab.cluster.pause(former)
         await until(lambda: lab.coordinator not in (former, -1), LIMIT_S, "another coordinator")
         lab.cluster.resume(former)
@@ -342,7 +379,7 @@ async def test_the_next_coordinator_finishes_a_deletion(group: str, monkeypatch:
         await lab.until_deleted(topic_names.retry_log(group, TOPIC))
 
 
-async def test_no_dead_letter_is_redriven_to_a_log_that_is_being_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_log_that_is_being_deleted_refuses_a_redrive_of_any_client(monkeypatch: pytest.MonkeyPatch) -> None:
     async with running() as lab, DeadLetters(GROUP, bootstrap=lab.bootstrap) as dead_letters:
         await lab.run_app(GIVE_UP)
         await dead_letters.discard([0])
@@ -350,9 +387,20 @@ async def test_no_dead_letter_is_redriven_to_a_log_that_is_being_deleted(monkeyp
         await lab.admin.delete_group(GROUP)
         await until(lambda: deletions.requests, LIMIT_S, "the request to delete the log")
         await dead_letters.edit(0, b"2")
+        # Like release 0.1.0, this names no topic id and writes under the latest claim.
+        claim = max(at for at, mark in enumerate(await lab.marks()) if mark.kind is RetryRecordType.CLAIM)
+        headers = RetryLogRecord(RetryRecordType.REDRIVE, claim).headers()
+        with pytest.raises(ClientError, match="is being deleted"):
+            await lab.append(LOG, NewRecord(b"ann", Redrive(back=[RedrivenRecord(0, 0, 0)]).value(), headers))
+        with pytest.raises(ClientError, match="is being deleted"):
+            await dead_letters.redrive([0])
+        deletions.release()
+        await lab.until_deleted()
         with pytest.raises(NotRedrivableError, match="start one with a handler for orders"):
             await dead_letters.redrive([0])
-        assert len(await dead_letters.find()) == 1
+        await lab.run_app()
+        assert await dead_letters.redrive([0]) == 1
+        await lab.run_app()
 
 
 async def test_a_recreated_log_refuses_the_records_for_its_predecessor() -> None:
@@ -365,7 +413,7 @@ async def test_a_recreated_log_refuses_the_records_for_its_predecessor() -> None
         for logs in (lab.logs, NodeLogs(lab.broker.retry_log_deleter._node)):
             with pytest.raises(OttlaError, match="deleted and recreated"):
                 await (await logs.send(LOG, 0, former))
-        assert await lab.append(LOG, former._replace(topic_id=await lab.logs.topic_id(LOG, latest=True))) == 0
+        assert await lab.append(LOG, former._replace(topic_id=await lab.logs.topic_id(LOG))) == 0
 
 
 @pytest.mark.parametrize("is_recreated", [False, True])

@@ -14,10 +14,9 @@ from ottla.retries.core.dead_letter_records import (
     dead_letter_headers,
     decision_headers,
 )
-from ottla.retries.core.retry_log_records import CLOSING, Resolution, RetryLogRecord, RetryRecordType
+from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType
 
 CLAIM = RetryLogRecord(RetryRecordType.CLAIM, how="a/1", source="first", group="billing")
-CLOSING_CLAIM = CLAIM._replace(how=CLOSING)
 COPY = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, claim=0, offset=7)
 RESOLVED = RetryLogRecord(RetryRecordType.RESOLVED, claim=0, offset=7, how=Resolution.DONE)
 DEAD_LETTER = dead_letter_headers((), RecordOrigin("orders", 0, 7, 0, "billing", ""), FailureReason())
@@ -32,21 +31,19 @@ def contents_of(*marks: RetryLogRecord) -> PartitionContents:
 
 
 @pytest.mark.parametrize(
-    ("marks", "closing_claim", "reason"),
+    ("marks", "reason"),
     [
-        ((CLAIM, COPY, RESOLVED, CLOSING_CLAIM), 3, None),
-        ((CLAIM, CLOSING_CLAIM, COPY), 1, None),
-        ((CLAIM, COPY, CLOSING_CLAIM, RESOLVED), 2, KeepReason.RECORDS_WAIT),
-        ((CLAIM, COPY, CLAIM._replace(source="recreated")), None, KeepReason.RECORDS_WAIT),
-        ((CLAIM, CLOSING_CLAIM, CLAIM), 1, KeepReason.CLAIMED_AGAIN),
-        ((CLAIM, CLOSING_CLAIM), 2, KeepReason.CLAIMED_AGAIN),
-        ((CLAIM._replace(group="shipping"),), None, KeepReason.OTHER_RECORDS),
+        ((CLAIM, COPY, RESOLVED), None),
+        ((CLAIM, CLAIM, COPY), None),
+        ((CLAIM, COPY, CLAIM, RESOLVED), KeepReason.RECORDS_WAIT),
+        ((CLAIM, COPY, CLAIM._replace(source="recreated")), KeepReason.RECORDS_WAIT),
+        ((CLAIM._replace(group="shipping"),), KeepReason.OTHER_RECORDS),
     ],
 )
-def test_only_the_records_before_the_closing_claim_count(
-    marks: Sequence[RetryLogRecord], closing_claim: int | None, reason: KeepReason | None
+def test_a_log_stays_for_waiting_records_and_for_those_of_others(
+    marks: Sequence[RetryLogRecord], reason: KeepReason | None
 ) -> None:
-    assert contents_of(*marks).keep_reason(closing_claim) is reason
+    assert contents_of(*marks).keep_reason() is reason
 
 
 def test_a_record_of_a_newer_release_is_an_error() -> None:
