@@ -346,9 +346,10 @@ class LogDirectory:
         """Allow a new log in place of one that is listed in `failed`. Returns the new name of the old one, or None if
         there is none. Raises LogOfflineError.
         """
-        if self.is_removed(identity.folder):
-            self.failed.pop(identity.folder, None)
         if identity.folder not in self.failed:
+            return None
+        if self.is_removed(identity.folder):
+            del self.failed[identity.folder]
             return None
         return await self.rename_folder(identity.folder, LogKey(identity.topic_id, identity.partition), suffix)
 
