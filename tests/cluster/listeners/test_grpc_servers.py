@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import math
 import socket
 import subprocess
 import sys
@@ -100,16 +101,24 @@ async def test_a_handler_sees_its_caller_and_ends_the_call_with_a_status(new_ser
 @pytest.mark.parametrize("cause", ["cancel", "deadline", "disconnect"])
 async def test_a_handler_is_cancelled_when_its_caller_leaves(new_server: ServerFactory, cause: str) -> None:
     waiting = Waiting()
-    async with running_server(new_server, {"Wait": unary(waiting.wait), "Echo": unary(echo)}) as running:
+    async with running_server(new_server, {"Wait": unary(waiting.wait)}) as running:
         channel = running.connect()
-        await channel.unary_unary("/test/Echo")(b"")
-        call = channel.unary_unary("/test/Wait")(b"", timeout=1 if cause == "deadline" else None)
-        await until(lambda: waiting.running)
-        if cause == "cancel":
-            call.cancel()
-        elif cause == "disconnect":
-            await channel.close()
-        await until(lambda: waiting.cancelled)
+        method = channel.unary_unary("/test/Wait")
+        if cause == "deadline":
+            # A deadline that passes before the handler starts shows nothing.
+            timeout_s = 0.05
+            while not waiting.running:
+                assert timeout_s < LIMIT_S
+                assert await method(b"", timeout=timeout_s).code() is Code.DEADLINE_EXCEEDED
+                timeout_s *= 2
+        else:
+            call = method(b"")
+            await until(lambda: waiting.running)
+            if cause == "cancel":
+                call.cancel()
+            else:
+                await channel.close()
+        await until(lambda: waiting.cancelled == waiting.running)
 
 
 @BOTH_SERVERS
@@ -204,16 +213,18 @@ async def test_bursts_are_bounded_and_an_idle_server_runs_none(monkeypatch: pyte
         accepted_by_burst.append(len(server.tasks) - before)
 
     monkeypatch.setattr(BurstServer, "_run_burst", count_calls)
+    monkeypatch.setattr(burst_server, "BURST_S", math.inf)
     waiting = Waiting()
     async with running_server(SERVERS["burst"], {"Pull": unary(waiting.wait)}) as running:
         method = running.connect().unary_unary("/test/Pull")
         calls = [method(b"") for _ in range(4 * BURST_EVENTS)]
-        await until(lambda: waiting.running == len(calls) and running.server._loop_polls.locked())  # type: ignore[attr-defined]
+        await until(lambda: waiting.running == len(calls))
         assert 1 < max(accepted_by_burst) <= BURST_EVENTS
-        await asyncio.sleep(0.05)
-        bursts = len(accepted_by_burst)
-        await asyncio.sleep(0.5)
-        assert len(accepted_by_burst) == bursts
+        # Late events only repeat the pause. A server that polls runs a burst in each of them.
+        async with asyncio.timeout(LIMIT_S):
+            while accepted_by_burst:
+                accepted_by_burst.clear()
+                await asyncio.sleep(0.2)
         await running.server.stop(None)
         assert {await call.code() for call in calls} == {Code.UNAVAILABLE}
 
