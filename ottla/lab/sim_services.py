@@ -8,6 +8,7 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.listeners.grpc.method_handlers import find_handler
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import register_services
 from ottla.cluster.node.broker import Broker
@@ -86,12 +87,6 @@ class _AbortedError(grpc.aio.AbortError):
         self.end = end
 
 
-class _CallDetails(NamedTuple):
-    """The part of grpc.HandlerCallDetails by which a handler finds its method."""
-
-    method: str
-
-
 class SimServices:
     """All gRPC services of one broker. They register here as they do with a grpc.aio.Server."""
 
@@ -109,6 +104,4 @@ class SimServices:
 
     async def answer(self, call: SimCall) -> None:
         """Serve a call until it ends."""
-        details: Any = _CallDetails(call.path)
-        methods = (handler.service(details) for handler in self._handlers)
-        await call.answer(next(method for method in methods if method is not None))
+        await call.answer(find_handler(self._handlers, call.path))

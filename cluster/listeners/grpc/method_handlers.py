@@ -1,11 +1,25 @@
-"""Runs the handler of a gRPC method, whichever of the four kinds it is."""
+"""Finds and runs the handler of a gRPC method, whichever of the four kinds it is."""
 
 import inspect
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+
+import grpc
 
 HandlerFunction = Callable[[Any, Any], Any]
 """Takes the request, or the stream of them, and the context. It is a coroutine function or an async generator."""
+
+
+class _CallDetails(NamedTuple):
+    """The part of grpc.HandlerCallDetails by which a service finds its method."""
+
+    method: str
+
+
+def find_handler(services: Iterable[grpc.GenericRpcHandler], path: str) -> Any:
+    """Return the `grpc.RpcMethodHandler` for a call's path, or None."""
+    details: Any = _CallDetails(path)
+    return next(filter(None, (service.service(details) for service in services)), None)
 
 
 def function_of(handler: Any) -> HandlerFunction:
