@@ -124,6 +124,10 @@ class ErrorCode(IntEnum):
     SHARE_SESSION_LIMIT_REACHED = 133
 
 
+PUSHBACK_KEY = "grpc-retry-pushback-ms"
+"""The trailer with `retry_after_ms`, for which gRPC's own retries wait (gRFC A6). Only an overloaded node sends it, and
+only for a call whose request it has not read.
+"""
 MESSAGE_MAX = 2000
 """The maximum length of an error message, in characters."""
 

@@ -6,9 +6,8 @@ from typing import Any
 import grpc
 
 from ottla.client.randomness import new_random
+from ottla.errors import PUSHBACK_KEY
 
-TRAILER = "grpc-retry-pushback-ms"
-"""Only an overloaded node sends it, and only for a call whose request it has not read."""
 MAX_DELAY_S = 30.0
 JITTER = 0.5
 """The delay grows by up to this part, so that the refused clients do not return together."""
@@ -34,6 +33,6 @@ def pushback_s(error: grpc.RpcError) -> float:
     """Return the delay that an overloaded node has asked for, with jitter; 0 after any other failure."""
     trailers: Any = error.trailing_metadata()
     for key, value in trailers or ():
-        if key == TRAILER and isinstance(value, str) and re.fullmatch(r"[1-9]\d{0,9}", value):
+        if key == PUSHBACK_KEY and isinstance(value, str) and re.fullmatch(r"[1-9]\d{0,9}", value):
             return min(int(value) / 1000, MAX_DELAY_S) * (1 + JITTER * new_random().random())
     return 0.0

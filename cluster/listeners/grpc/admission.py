@@ -17,7 +17,7 @@ from ottla.cluster.listeners.grpc.bounds import STREAMS
 from ottla.cluster.listeners.grpc.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
 from ottla.cluster.listeners.grpc.caller import Context, client_of
 from ottla.cluster.listeners.grpc.errors import status_of
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import PUSHBACK_KEY, ErrorCode, OttlaError
 
 UNQUEUED = frozenset((*STREAMS, "WatchMember", "ServerReflectionInfo", "Watch", "Check"))
 """Streams, and the health check: it is answered at once, and a refusal could get the node restarted."""
@@ -30,8 +30,6 @@ SERVICE_FRACTION, SERVICE_MAX_S = 0.75, 5.0
 MAX_TIMER_S = 60.0
 """A call that may wait for longer gets no timer, because the timer would outlive it by that long."""
 REFUSALS_PER_TICK = 500
-PUSHBACK_KEY = "grpc-retry-pushback-ms"
-"""gRPC's own retries wait this long (gRFC A6)."""
 UNREAD_DIVISOR, READ_DIVISOR = 4, 16
 """Waiting calls may take a quarter of the node's memory. Admitted ones may take a sixteenth, and so may slow ones."""
 MIN_WINDOW_BYTES, MAX_WINDOW_BYTES = 64 << 10, 4 << 20

@@ -17,7 +17,8 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.liveness.blocked_heartbeats import BlockedHeartbeats
-from ottla.client.pushback import MAX_DELAY_S, TRAILER, pushback_s
+from ottla.client.pushback import MAX_DELAY_S, pushback_s
+from ottla.errors import PUSHBACK_KEY
 from ottla.v1 import groups_pb2
 from tests.support.overloaded_server import DELAY_S, PUSHBACK, overloaded_server
 
@@ -99,7 +100,7 @@ async def test_a_call_to_a_coordinator_waits(timeout_s: float) -> None:
 
 @pytest.mark.parametrize(("text", "delay_s"), [("500", 0.5), ("999999999", MAX_DELAY_S), ("-1", 0), ("soon", 0)])
 def test_the_delay_is_bounded(text: str, delay_s: float) -> None:
-    assert delay_s <= pushback_s(unavailable([(TRAILER, text)])) <= 1.5 * delay_s
+    assert delay_s <= pushback_s(unavailable([(PUSHBACK_KEY, text)])) <= 1.5 * delay_s
 
 
 @pytest.mark.level("nightly")
