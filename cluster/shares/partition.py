@@ -211,12 +211,15 @@ class SharePartition:
         self.start_offset = min(self.start_offset, end_offset)
 
     def state_batches(self) -> list[StateBatch]:
-        """Return the state to store. A delivery in progress is left out, so that a failover does not count as one."""
+        """Return the state to store. A delivery in progress is left out, so that a failover does not count as one.
+
+        So is a transaction's marker between unfinished records: the next leader finds it in the log again.
+        """
         batches: list[StateBatch] = []
         for first_offset, end_offset, state, delivery_count, _, _ in self.in_flight:
             if state is ACQUIRED:
                 state, delivery_count = AVAILABLE, delivery_count - 1
-            if state is not AVAILABLE or delivery_count:
+            if delivery_count or (state.is_complete and end_offset - first_offset > 1):
                 batches.append(StateBatch(first_offset, end_offset - 1, state, delivery_count))
         return batches
 
@@ -251,13 +254,17 @@ class SharePartition:
             self.start_offset = in_flight.pop(0).end_offset
 
     def _merge(self) -> None:
-        """Join equal neighbors, move the start offset over complete records, and find the next deadline."""
+        """Join equal or complete neighbors, move the start offset, and find the next deadline."""
         merged: list[InFlight] = []
         for records in self.in_flight:
             if not merged and records.state.is_complete:
                 self.start_offset = records.end_offset
             elif merged and merged[-1][2:] == records[2:]:
                 merged[-1] = merged[-1]._replace(end_offset=records.end_offset)
+            elif merged and merged[-1].state.is_complete and records.state.is_complete:
+                # Nothing depends on how a record was completed, and each further range enlarges every write.
+                delivery_count = max(merged[-1].delivery_count, records.delivery_count)
+                merged[-1] = InFlight(merged[-1].first_offset, records.end_offset, ARCHIVED, delivery_count)
             else:
                 merged.append(records)
         self.in_flight = merged

@@ -49,7 +49,8 @@ class DeliveryState(IntEnum):
     ACKNOWLEDGED = 2
     """A member has accepted it."""
     ARCHIVED = 4
-    """It was rejected, has reached the delivery limit, or is no record for consumers."""
+    """It was rejected, has reached the delivery limit, or is no record for consumers. Neighbors that were completed in
+    different ways get this state, too."""
 
     @property
     def is_complete(self) -> bool:

@@ -246,3 +246,16 @@ def test_a_batch_has_one_type_for_all_offsets_or_one_for_each() -> None:
 def test_wrong_acknowledgements_are_refused(batches: list[tuple[int, int, tuple[int, ...]]]) -> None:
     with pytest.raises(InvalidShareRequestError):
         acknowledged(*batches)
+
+
+@pytest.mark.parametrize("max_records", [1, 100])
+def test_the_state_behind_a_slow_record_does_not_grow_with_the_records_of_an_outbox(max_records: int) -> None:
+    """Each second offset has no record, as that of a transaction's marker."""
+    queue = Queue(*(range(offset, offset + 1) for offset in range(0, 200, 2)), settings=ShareSettings())
+    assert queue.fetch("slow", 1) == [0]
+    while offsets := queue.fetch("fast", max_records):
+        for offset in offsets:
+            assert queue.acknowledge("fast", REJECT if offset % 6 else ACCEPT, range(offset, offset + 1))
+            assert len(queue.partition.state_batches()) == 1
+    queue.fail_over()
+    assert queue.fetch("next") == [0]

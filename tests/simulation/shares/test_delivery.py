@@ -2,12 +2,14 @@
 
 import asyncio
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from ottla.cluster.services.quota_buckets import BURST_S
 from ottla.cluster.services.shares.coordinators import CLEANUP_S
 from ottla.cluster.services.shares.leader import IDLE_MS
+from ottla.cluster.shares import sessions
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.records import SHARE_GROUPS_LEVEL
@@ -282,3 +284,14 @@ async def test_a_reset_beyond_the_log_skips_no_later_record() -> None:
         assert (await cluster.reset(-2), await cluster.reset(100)) == (ErrorCode.INVALID_REQUEST, ErrorCode.NONE)
         await cluster.produce(2)
         assert await (await RawShareConsumer(cluster).join()).drain() == {3: 1, 4: 1}
+
+
+async def test_a_fetch_that_finds_no_room_for_its_session_waits_before_it_is_refused() -> None:
+    async with share_cluster() as cluster:
+        consumer, loop = await RawShareConsumer(cluster).join(), asyncio.get_running_loop()
+        await consumer.fetch()
+        with patch.object(sessions, "TOTAL_SIZE_MAX", sessions.SESSION_SIZE + 1):
+            began_s = loop.time()
+            response = await RawShareConsumer(cluster, "b").send_fetch(max_wait_ms=700)
+        assert response.error_code == ErrorCode.SHARE_SESSION_LIMIT_REACHED
+        assert 0.7 <= loop.time() - began_s < 0.8

@@ -1,5 +1,6 @@
 """ShareFetch and ShareAcknowledge over the Kafka protocol (KIP-932)."""
 
+import asyncio
 from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import TypeVar
@@ -15,7 +16,7 @@ from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.services.shares.acquisition import FetchLimits
 from ottla.cluster.services.shares.fetch import ShareFetched, ShareFetchService, ShareRequest
 from ottla.cluster.shares.acknowledgements import AcknowledgementBatch
-from ottla.cluster.shares.errors import InvalidShareRequestError
+from ottla.cluster.shares.errors import InvalidShareRequestError, ShareSessionLimitReachedError
 from ottla.cluster.shares.sessions import INITIAL_EPOCH, PARTITIONS_MAX, SessionPartition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
@@ -67,6 +68,9 @@ class KafkaShareFetch:
             with self._unsent.reserve(caller.principal, client.connection_id) as reservation:
                 result = await self._shares.fetch(caller, common, forgotten, limits, reservation)
         except OttlaError as error:
+            if isinstance(error, ShareSessionLimitReachedError):
+                # Clients repeat the request without a pause (KAFKA-19637).
+                await asyncio.sleep(_max_wait_s(request))
             return ShareFetchResponse(error_code=error.code, error_message=str(error))
         size = sum(len(acquired.batches) for acquired in result.acquired.values())
         self._quotas.charge_quota(caller, CONSUMER_BYTE_RATE, size)
@@ -97,7 +101,7 @@ class KafkaShareFetch:
             return FetchLimits(0, 0, 0, 0, True)
         max_bytes = min(request.max_bytes, MAX_RESPONSE_BYTES)
         return FetchLimits(
-            max_wait_s=min(max(request.max_wait_ms, 0) / 1000, MAX_WAIT_S),
+            max_wait_s=_max_wait_s(request),
             min_bytes=request.min_bytes,
             max_bytes=self._quotas.limit_to_burst(client.caller, CONSUMER_BYTE_RATE, max_bytes),
             max_records=request.max_records,
@@ -129,6 +133,10 @@ class KafkaShareFetch:
     def _endpoints(self, client: Client, errors: Iterable[OttlaError | None]) -> list[NodeEndpoint]:
         leaders = {_leader_hint(error)["leader_id"] for error in errors if isinstance(error, NotLeaderOrFollowerError)}
         return node_endpoints(self._metadata.image, leaders, client.caller.listener)
+
+
+def _max_wait_s(request: ShareFetchRequest) -> float:
+    return min(max(request.max_wait_ms, 0) / 1000, MAX_WAIT_S)
 
 
 def _share_request(client: Client, request: ShareFetchRequest | ShareAcknowledgeRequest) -> ShareRequest:
