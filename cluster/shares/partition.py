@@ -205,11 +205,6 @@ class SharePartition:
             self.start_offset, self.has_changes = log_start_offset, True
             self._merge()
 
-    def log_truncated(self, end_offset: int) -> None:
-        """Forget the offsets that have other records now, after an unclean election or a restore. Call it first."""
-        self.in_flight = self._between(self.start_offset, end_offset)
-        self.start_offset = min(self.start_offset, end_offset)
-
     def state_batches(self) -> list[StateBatch]:
         """Return the state to store. A delivery in progress is left out, so that a failover does not count as one.
 

@@ -106,6 +106,30 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
         """Return the number of offsets before the end of the partition that are not complete."""
         return max(0, end_offset - self.start_offset - self.complete_count)
 
+    def truncated(self, end_offset: int) -> "ShareSnapshot":
+        """Return the state in which no record from this offset on was delivered."""
+        batches = [
+            batch._replace(last_offset=min(batch.last_offset, end_offset - 1))
+            for batch in self.batches
+            if batch.first_offset < end_offset
+        ]
+        return replace(self, start_offset=min(self.start_offset, end_offset), batches=batches)
+
+    @property
+    def end_offset(self) -> int:
+        """The state says nothing about the records from this offset on."""
+        return self.batches[-1].last_offset + 1 if self.batches else self.start_offset
+
+    def encoded(self) -> bytes:
+        """Return the value for the log."""
+        value = bytearray(_VALUE_START.pack(0, *astuple(self)[:6]))
+        write_uvarint(value, len(self.batches) + 1)
+        value += b"".join(starmap(_BATCH.pack, self.batches))
+        tagged_fields = _TaggedFields(
+            complete_count=min(self.complete_count, INT32_MAX), epochs=b"".join(starmap(_EPOCH.pack, self.epochs))
+        )
+        return bytes(value + encode(tagged_fields, 0, flexible=True))
+
 
 class ShareStateRecord(NamedTuple):
     """One record of `__share_group_state`."""
@@ -123,16 +147,7 @@ class ShareStateRecord(NamedTuple):
         """Return the key and value for the log."""
         group = self.key.group_id.encode()
         key = _KEY_START.pack(0, len(group)) + group + _KEY_END.pack(self.key.topic_id.bytes, self.key.partition)
-        if (snapshot := self.snapshot) is None:
-            return key, None
-        value = bytearray(_VALUE_START.pack(0, *astuple(snapshot)[:-2]))
-        write_uvarint(value, len(snapshot.batches) + 1)
-        value += b"".join(starmap(_BATCH.pack, snapshot.batches))
-        tagged_fields = _TaggedFields(
-            complete_count=min(snapshot.complete_count, INT32_MAX),
-            epochs=b"".join(starmap(_EPOCH.pack, snapshot.epochs)),
-        )
-        return key, bytes(value + encode(tagged_fields, 0, flexible=True))
+        return key, None if self.snapshot is None else self.snapshot.encoded()
 
 
 def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSnapshot]:

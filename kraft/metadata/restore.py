@@ -26,7 +26,9 @@ from ottla.kraft.metadata.requests import RestoreMetadata
 from ottla.kraft.metadata.topic_names import (
     AUDIT_TOPIC,
     CHECK_TOPIC,
+    OFFSETS_TOPIC,
     RESERVED_TOPICS,
+    SHARE_STATE_TOPIC,
     check_collision,
     check_new_name,
     collision_keys,
@@ -100,12 +102,20 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
 
 
 def _incomplete_ends(request: RestoreMetadata) -> tuple[tuple[str, int, int], ...]:
-    topics = request.saved.topics_by_name
-    return tuple(
-        (name, number, request.saved.remote_log(topics[name].topic_id, number).end_offset)
+    saved, topics = request.saved, request.saved.topics_by_name
+    ends = {
+        (name, number): saved.remote_log(topics[name].topic_id, number).end_offset
         for name, number in request.incomplete
         if name in topics
-    )
+    }
+    progress = (topics[name] for name in (OFFSETS_TOPIC, SHARE_STATE_TOPIC) if name in topics)
+    if any(
+        saved.remote_log(topic.topic_id, number).is_downloading for topic in progress for number in topic.partitions
+    ):
+        # The source was restored itself, and had not lowered the offsets of all groups yet.
+        for name, number, end_offset in saved.restore.ends:
+            ends[name, number] = min(end_offset, ends.get((name, number), end_offset))
+    return tuple((*partition, end_offset) for partition, end_offset in ends.items())
 
 
 def _settings(saved: MetadataImage, image: MetadataImage, hosts: int) -> Iterator[r.Record]:
@@ -156,7 +166,11 @@ def _restore_topic(
         log = request.saved.remote_log(topic.topic_id, number)
         if log.end_offset:
             state = RemoteState.DOWNLOADING if downloads and log.chains else RemoteState.SERVING
-            log = RemoteLog(start_offset=log.start_offset, chains=log.chains, state=state, restored_ms=request.now_ms)
+            # Share groups compare leader epochs. A download brings them into the log.
+            epochs = log.epochs if state is RemoteState.SERVING else ()
+            log = RemoteLog(
+                start_offset=log.start_offset, chains=log.chains, state=state, epochs=epochs, restored_ms=request.now_ms
+            )
             # No copy reads the objects that the cluster's own store has already.
             is_in_place = request.saved.cluster_id == draft.image.cluster_id and state is RemoteState.SERVING
             log = replace(log, freed_offset=log.end_offset, scrub_offset=log.start_offset if is_in_place else None)

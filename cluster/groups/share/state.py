@@ -14,6 +14,8 @@ from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.topics import TopicsSnapshot
 
 ASSIGNOR = "simple"
+DELETED_TOPICS_MAX = 1_000
+"""The most names of deleted topics that a group remembers."""
 SharePartitions = Mapping[UUID, Iterable[int]]
 """Partition numbers by topic id."""
 
@@ -80,19 +82,19 @@ class ShareGroupState(Struct, frozen=True):
     def following(self, existing: TopicsSnapshot, names: Collection[str]) -> "ShareGroupState":
         """Return the state with all partitions of the named topics, and without those of deleted topics.
 
-        Once the group reads a topic, it skips nothing under that name. So partitions that are added start at their
-        first record, and so do those of a topic that is created again or restored.
+        Once the group reads a topic, it skips nothing under that name, whichever members are running. So partitions
+        that are added start at their first record, and so do those of a topic that is created again or restored.
         """
         read = {topic.name for topic in self.topics.values() if topic.initialized or not topic.initializing}
-        topics = {}
+        topics, deleted = {}, []
         for topic_id, topic in self.topics.items():
             if existing.topic_id(topic.name) == topic_id:
                 topics[topic_id] = topic
-            elif topic.name in names:
-                if topic.name not in existing.by_name:
-                    topics[topic_id] = GroupTopic(topic.name)
-            elif not self.members:
-                topics[topic_id] = GroupTopic(topic.name)
+            elif topic.name not in names or topic.name not in existing.by_name:
+                deleted.append(topic_id)
+        # The names that were deleted first are forgotten first, unless they have subscribers.
+        deleted.sort(key=lambda key: bool(self.topics[key].partitions) or self.topics[key].name in names)
+        topics |= {key: GroupTopic(self.topics[key].name) for key in deleted[-DELETED_TOPICS_MAX:]}
         for name in sorted(existing.by_name.keys() & names):
             image = existing.by_name[name]
             topic = topics.get(image.topic_id, GroupTopic(name))

@@ -3,17 +3,17 @@
 import asyncio
 from functools import partial
 
-from ottla.cluster.groups.records.restored_offsets import with_lowered_offsets
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.chains.object_format import Chunk
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.repairs import intact_chunks
+from ottla.cluster.object_storage.leaders.restored_offsets import offset_lowering
 from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.remote_log import RemoteLog
-from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.records.batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, empty_batch, iter_headers, seal
+from ottla.records.replaced_values import with_replaced_values
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.work_steps import yield_to_loop
 
@@ -45,15 +45,14 @@ class Downloader:
             await self._commits.commit_log(partition, epoch, remote, RemoteLog(version=remote.version))
 
     async def _append(self, partition: Partition, epoch: int, chunks: list[Chunk]) -> None:
-        ends = self._node.metadata.image.restore.ends if partition.topic == OFFSETS_TOPIC else ()
-        limits = {(topic, number): end_offset for topic, number, end_offset in ends}
+        lowering = offset_lowering(self._node.metadata.image, partition.topic)
         for chunk in chunks:
             await yield_to_loop()
             partition.leader_in(epoch)
             end = partition.log.log_end_offset
             batches = _plain_batches(chunk, end, max(partition.log.epoch_at(end - 1), 0))
-            if limits:
-                batches = await self._node.disk.work(partial(with_lowered_offsets, batches, limits))
+            if lowering is not None:
+                batches = await self._node.disk.work(partial(with_replaced_values, batches, lowering))
                 partition.leader_in(epoch)
             partition.append_restored(batches, self._node.clock.wall_ms())
         self._node.replicas.request_flush(partition)

@@ -118,7 +118,8 @@ class Uploader:
         if remote.compacted_offset < partition.remote.compacted_offset and remote.chains:
             raise BackupError(f"{partition.name} has just been compacted and trimmed")
         tail = await self._upload_tail(partition, cut, range(max(remote.end_offset, cut.start_offset), cut.end_offset))
-        return RemoteLog(start_offset=cut.start_offset, chains=remote.chains + tail)
+        saved = RemoteLog(start_offset=cut.start_offset, chains=remote.chains + tail, epochs=remote.epochs)
+        return _with_epochs(saved, partition)
 
     async def _upload_tail(self, partition: Partition, cut: PartitionCut, offsets: range) -> tuple[ObjectChain, ...]:
         """Use the previous restore point's objects, up to the first transaction that has ended since."""

@@ -190,9 +190,9 @@ class SharePartitionLeader:
                 logging.INFO, "share group starts", offset=records.start_offset, reason=intent.action.name.lower()
             )
         else:
-            records = SharePartition(self._settings, snapshot.start_offset, snapshot.batches)
             if snapshot.leader_epoch < self.leader_epoch:
-                self._check_truncation(records, snapshot)
+                snapshot = self._without_lost_records(snapshot)
+            records = SharePartition(self._settings, snapshot.start_offset, snapshot.batches)
         records.log_start_moved(self.partition.start_offset)
         created_wall_ms = node.clock.wall_ms() if snapshot is None else snapshot.created_wall_ms
         write, _ = self._write_request(records, state.version, created_wall_ms, self._epochs().entries()[-EPOCHS_MAX:])
@@ -223,22 +223,20 @@ class SharePartitionLeader:
             raise start.error
         return start.offset if start.offset >= 0 else end.offset
 
-    def _check_truncation(self, records: SharePartition, snapshot: ShareSnapshot) -> None:
-        """Deliver the records that have replaced lost ones, as a consumer does after KIP-320."""
-        partition, restore = self.partition, self._node.metadata_view.image.restore
-        if partition.unclean_epoch > snapshot.leader_epoch:
+    def _without_lost_records(self, snapshot: ShareSnapshot) -> ShareSnapshot:
+        """Return a state that delivers the records that have replaced lost ones, as a consumer does after KIP-320."""
+        partition = self.partition
+        # A restored partition continues far above its leader epochs, and does not know which of them were unclean.
+        is_restored = self.leader_epoch - snapshot.leader_epoch > LEADER_EPOCHS // 2
+        if is_restored or partition.unclean_epoch > snapshot.leader_epoch:
             # Without a common epoch, the two logs may differ at any offset.
             end_offset = max(partition.start_offset, self._epochs().common_end(snapshot.epochs))
         else:
             end_offset = partition.log.end_offset_for_epoch(snapshot.leader_epoch).end_offset
-        has_new_epochs = self.leader_epoch - snapshot.leader_epoch > LEADER_EPOCHS // 2
-        if has_new_epochs and snapshot.written_wall_ms < restore.completed_ms:
-            for topic, number, restored_end in restore.ends:
-                if (topic, number) == (partition.topic, self.key.partition):
-                    end_offset = min(end_offset, restored_end)
-        if 0 <= end_offset < records.end_offset:
-            self._log(logging.WARNING, "share group was beyond the log", was=records.end_offset, now=end_offset)
-            records.log_truncated(end_offset)
+        if not 0 <= end_offset < snapshot.end_offset:
+            return snapshot
+        self._log(logging.WARNING, "share group was beyond the log", was=snapshot.end_offset, now=end_offset)
+        return snapshot.truncated(end_offset)
 
     def _epochs(self) -> LeaderEpochs:
         """Return the leader epochs of the partition. A tiered log forgets those of its deleted segments."""

@@ -21,6 +21,7 @@ from ottla.cluster.groups.share import groups
 from ottla.cluster.groups.share.state import NEW_MEMBER, GroupTopic, ShareGroupState
 from ottla.cluster.groups.share_requests import ShareHeartbeat
 from ottla.cluster.groups.step import GroupStep
+from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
@@ -124,3 +125,11 @@ def test_the_subscriptions_of_a_group_are_bounded(monkeypatch: pytest.MonkeyPatc
         harness.heartbeat(member_id)
     with pytest.raises(GroupMaxSizeReachedError, match="subscribe to 3 topics"):
         harness.heartbeat("c")
+
+
+def test_a_group_remembers_only_the_latest_deleted_topics(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ottla.cluster.groups.share.state.DELETED_TOPICS_MAX", 2)
+    topics = GroupTopic("latest", initialized=frozenset({0})), GroupTopic("subscribed"), GroupTopic("first")
+    state = ShareGroupState(1, {}, {UUID(int=number): topic for number, topic in enumerate(topics)})
+    state = state.following(TopicsSnapshot({}), {"subscribed"})
+    assert list(state.topics.values()) == [GroupTopic("latest"), GroupTopic("subscribed")]

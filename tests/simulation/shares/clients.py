@@ -167,8 +167,9 @@ async def share_cluster(
 class RawShareConsumer:
     """A member that fetches one partition."""
 
-    def __init__(self, cluster: ShareCluster, member_id: str = "a", partition: int = 0) -> None:
-        self.cluster, self.member_id, self.partition = cluster, member_id, partition
+    def __init__(self, cluster: ShareCluster, member_id: str = "a", partition: int = 0, topic: str = TOPIC) -> None:
+        """With another topic, it can only send heartbeats."""
+        self.cluster, self.member_id, self.partition, self._topic = cluster, member_id, partition, topic
         self.member_epoch = self.session_epoch = 0
         self.assigned: list[int] = []
         self._connection: BrokerConnection | None = None
@@ -179,7 +180,7 @@ class RawShareConsumer:
             group_id=GROUP,
             member_id=self.member_id,
             member_epoch=epoch,
-            subscribed_topic_names=None if epoch else (TOPIC,),
+            subscribed_topic_names=None if epoch else (self._topic,),
         )
         response = await self.cluster.to_coordinator(request, ShareGroupHeartbeatResponse, 1)
         if not response.error_code:

@@ -295,3 +295,20 @@ async def test_a_fetch_that_finds_no_room_for_its_session_waits_before_it_is_ref
             response = await RawShareConsumer(cluster, "b").send_fetch(max_wait_ms=700)
         assert response.error_code == ErrorCode.SHARE_SESSION_LIMIT_REACHED
         assert 0.7 <= loop.time() - began_s < 0.8
+
+
+@pytest.mark.parametrize("sees_the_deletion", [False, True])
+async def test_a_topic_that_is_created_again_while_only_other_members_run_is_read_from_its_first_record(
+    sees_the_deletion: bool,
+) -> None:
+    async with share_cluster() as cluster:
+        await cluster.create({}, "other")
+        other = await RawShareConsumer(cluster, "b", topic="other").join()
+        await (await RawShareConsumer(cluster).join()).leave()
+        await cluster.change(DeleteTopics(names=(TOPIC,)))
+        if sees_the_deletion:
+            assert not (await other.heartbeat()).error_code
+        await cluster.create({})
+        await cluster.produce(2)
+        assert not (await other.heartbeat()).error_code
+        assert await (await RawShareConsumer(cluster).join()).drain() == {0: 1, 1: 1}

@@ -14,6 +14,9 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.groups.share_requests import StatesDeleted
 from ottla.cluster.object_storage.backups.consistent_cut import STEPS
+from ottla.cluster.object_storage.keys import RestorePoint
+from ottla.cluster.object_storage.leaders.downloads import Downloader
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.shares.group_states import GroupStates
 from ottla.cluster.services.shares.messages import LoadSharePartition
@@ -316,25 +319,93 @@ async def test_a_restore_never_has_an_acceptance_without_its_output(step: int) -
         assert (list(again), len(await cluster.read("output"))) == ([1] * (step >= 2), int(step < len(STEPS) - 1))
 
 
-@pytest.mark.parametrize("configs", [{}, TIERED], ids=["local", "tiered"])
-async def test_a_group_that_is_beyond_a_partial_restore_point_gets_the_new_records(configs: dict[str, str]) -> None:
+async def drain_after_a_restore(stores: SimObjectStores, point: RestorePoint) -> list[int]:
+    """Return the offsets that the group gets in a restored cluster."""
+    async with share_cluster(partitions=0, seed=3, stores=stores) as cluster:
+        await cluster.restore(cluster_id=point.cluster_id, at_ms=point.time_ms)
+        return list(await (await RawShareConsumer(cluster).join()).drain())
+
+
+async def restored_progress(cluster: ShareCluster) -> tuple[int, int]:
+    """Return the stored start offset, and the number of complete records after it."""
+    await until(lambda: len(cluster.stored_keys()) == 1, LIMIT_S, "the download of the state")
+    (key,) = cluster.stored_keys()
+    coordinators = cluster.share_coordinator().shares.coordinators
+    snapshot = coordinators.runtime.shard(key.coordinator_key).machine.snapshots[key]
+    return snapshot.start_offset, snapshot.complete_count
+
+
+async def partial_backup(configs: dict[str, str]) -> SimObjectStores:
+    """Return a store whose newest restore point has four records, and a group that has accepted 0 to 4, and 6."""
     async with share_cluster(partitions=0, stores=SimObjectStores(Random(1))) as source:
         await source.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((3,),), configs=configs),)))
         consumer = await RawShareConsumer(source).join()
         await source.fill(range(4))
         await source.back_up()
-        await source.fill(range(4, 6))
-        assert len(await consumer.fetch() | await consumer.fetch()) == 6
-        assert not await consumer.acknowledge(ACCEPT, *range(6))
+        await source.fill(range(4, 8))
+        assert len(await consumer.fetch() | await consumer.fetch()) == 8
+        assert not await consumer.acknowledge(ACCEPT, *range(5), 6)
         await source.kill(3)
         assert (await source.back_up()).incomplete_partitions == 1
-    async with share_cluster(partitions=0, seed=2, stores=source.stores) as cluster:
+    return source.stores
+
+
+@pytest.mark.parametrize("configs", [{}, TIERED], ids=["local", "tiered"])
+async def test_a_group_that_is_beyond_a_partial_restore_point_gets_the_new_records(configs: dict[str, str]) -> None:
+    async with share_cluster(partitions=0, seed=2, stores=await partial_backup(configs)) as cluster:
         await cluster.restore(partial=True)
+        assert await restored_progress(cluster) == (4, 0)
         await cluster.fill(range(4, 60))
         if configs:
             replica = cluster.replica()
-            await until(lambda: replica.log.local_start_offset > 6, LIMIT_S, "the deletion of local segments")
+            await until(lambda: replica.log.local_start_offset > 8, LIMIT_S, "the deletion of local segments")
+        point = await cluster.back_up()
+        assert not point.incomplete_partitions
         assert list(await (await RawShareConsumer(cluster).join()).drain()) == list(range(4, 60))
+    assert await drain_after_a_restore(cluster.stores, point) == list(range(4, 60))
+
+
+async def test_a_restore_lowers_the_state_that_an_earlier_one_had_not_downloaded_yet() -> None:
+    download = Downloader.download
+
+    async def download_other_topics(downloader: Downloader, partition: Partition, epoch: int) -> None:
+        await (
+            asyncio.Event().wait() if partition.topic == SHARE_STATE_TOPIC else download(downloader, partition, epoch)
+        )
+
+    with patch.object(Downloader, "download", download_other_topics):
+        async with share_cluster(partitions=0, seed=2, stores=await partial_backup({})) as first:
+            await first.restore(partial=True)
+            await first.fill(range(4, 10))
+            point = await first.back_up()
+    async with share_cluster(partitions=0, seed=3, stores=first.stores) as cluster:
+        await cluster.restore(cluster_id=point.cluster_id)
+        assert await restored_progress(cluster) == (4, 0)
+
+
+@pytest.mark.parametrize("configs", [{}, TIERED], ids=["local", "tiered"])
+async def test_a_group_that_has_not_run_since_an_unclean_election_skips_nothing_after_a_restore(
+    configs: dict[str, str],
+) -> None:
+    async with share_cluster(partitions=0, stores=SimObjectStores(Random(1))) as source:
+        settings = {"unclean.leader.election.enable": "true", "min.insync.replicas": "1", **configs}
+        await source.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2),), configs=settings),)))
+        consumer = await RawShareConsumer(source).join()
+        await source.produce(1)
+        assert await consumer.drain() == {0: 1}
+        await source.kill(2)
+        await source.produce(3)
+        assert len(await consumer.fetch(max_wait_ms=5_000)) == 3
+        assert not await consumer.acknowledge(ACCEPT, 1, 2, 3)
+        source.pause(1)
+        await source.start(2)
+        await source.kill(1)
+        await until(lambda: source.leader(TOPIC).node_id == 2, LIMIT_S, "the unclean election")
+        await source.start(1)
+        await source.fill(range(1, 41))
+        point = await source.back_up()
+        assert not point.incomplete_partitions
+    assert await drain_after_a_restore(source.stores, point) == list(range(1, 41))
 
 
 async def test_a_metadata_recovery_long_after_a_partial_restore_repeats_nothing() -> None:
