@@ -36,7 +36,7 @@ def _lowered_commit(end_offsets: Mapping[tuple[str, int], int], key: bytes, valu
     if record and isinstance(record.key, OffsetCommitKey) and isinstance(record.value, OffsetCommitValue):
         version, offset = _VALUE_START.unpack_from(value)
         if offset > (end_offset := end_offsets.get((record.key.topic, record.key.partition), offset)):
-            lowered = _VALUE_START.pack(version, end_offset) + _NO_EPOCH * (version >= _FIRST_VERSION_WITH_EPOCH)
+            lowered: bytes = _VALUE_START.pack(version, end_offset) + _NO_EPOCH * (version >= _FIRST_VERSION_WITH_EPOCH)
             return lowered + value[len(lowered) :]
     return value
 
