@@ -2,7 +2,8 @@
 
 clusters/CLUSTER
 restore-points/CLUSTER/SEQUENCE-TIME-TOPICS-PARTITIONS-BYTES-INCOMPLETE_PARTITIONS-DIGEST
-logs/CLUSTER/TOPIC_ID/PARTITION/RANDOM/BASE_OFFSET-END_OFFSET-LEADER_EPOCH-MANIFEST_BYTES-DIGEST
+restore-points/CLUSTER/lost/FOLDER_OF_A_CHAIN/START_OFFSET-END_OFFSET-SEQUENCE
+logs/CLUSTER/TOPIC_ID/PARTITION/RANDOM/BASE_OFFSET-END_OFFSET-LEADER_EPOCH-MANIFEST_BYTES-BYTES-PREVIOUS_DIGEST-DIGEST
 
 RANDOM begins with `tail-` for records that only restore points use.
 """
@@ -13,7 +14,8 @@ from uuid import UUID
 
 RESTORE_POINTS = "restore-points"
 TAIL = "tail-"
-_NUMBERS = r"([0-9]{1,20})-" * 4
+NO_PREVIOUS = "0"
+_OBJECT_NAME = re.compile(r"([0-9]{1,20})-" * 5 + "([0-9a-f]{1,16})-([0-9a-f]{1,16})")
 _POINT_NUMBERS = r"([0-9]{1,18})-([0-9]{1,14})-" + r"([0-9]{1,18})-" * 4
 """Small enough for a date and for int64."""
 
@@ -21,6 +23,11 @@ _POINT_NUMBERS = r"([0-9]{1,18})-([0-9]{1,14})-" + r"([0-9]{1,18})-" * 4
 def cluster_key(cluster_id: str) -> str:
     """Return the key of the object that a store has from a cluster's first restore point on."""
     return f"clusters/{cluster_id}"
+
+
+def lost_folder(cluster_id: str) -> str:
+    """Return the folder of a cluster's notes of losses. A listing of its restore points includes them."""
+    return f"{RESTORE_POINTS}/{cluster_id}/lost"
 
 
 def logs_folder(cluster_id: str) -> str:
@@ -40,6 +47,9 @@ class ObjectName(NamedTuple):
     end_offset: int
     leader_epoch: int
     manifest_bytes: int
+    size_bytes: int
+    previous: str
+    """The digest of the object before it in its chain, or NO_PREVIOUS."""
     digest: str
     """The digest of its manifest, so other content never gets the same name."""
 
@@ -49,8 +59,36 @@ class ObjectName(NamedTuple):
     @classmethod
     def parse(cls, key: str) -> Self | None:
         """Parse the last part of a key; None if it is another kind of object."""
-        match = re.fullmatch(_NUMBERS + "([0-9a-f]+)", key.rpartition("/")[2])
-        return cls(int(match[1]), int(match[2]), int(match[3]), int(match[4]), match[5]) if match else None
+        match = _OBJECT_NAME.fullmatch(key.rpartition("/")[2])
+        return cls._make((*map(int, match.groups()[:5]), match[6], match[7])) if match else None
+
+
+class LostOffsets(NamedTuple):
+    """A note that the objects in a chain's folder with the offsets [start_offset, end_offset) were found lost."""
+
+    cluster_id: str
+    folder: str
+    start_offset: int
+    end_offset: int
+    sequence: int
+    """The restore points that need them are consecutive. They include this one, or else one of the next two."""
+
+    @property
+    def offsets(self) -> range:
+        """The offsets that are affected."""
+        return range(self.start_offset, self.end_offset)
+
+    @property
+    def key(self) -> str:
+        """The key of its object."""
+        return f"{lost_folder(self.cluster_id)}/{self.folder}/{self.start_offset}-{self.end_offset}-{self.sequence}"
+
+    @classmethod
+    def parse(cls, key: str) -> Self | None:
+        """Parse a key; None if it is another kind of object."""
+        number = "([0-9]{1,19})"
+        match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/lost/(.+)/{number}-{number}-{number}", key)
+        return cls(match[1], match[2], int(match[3]), int(match[4]), int(match[5])) if match else None
 
 
 class RestorePoint(NamedTuple):

@@ -27,6 +27,9 @@ class CheckStore(Struct, frozen=True, tag=True):
 
     url: str
     key: str
+    """Empty for the object that marks the cluster's backup, if there is one."""
+    writes: bool
+    """Nothing is written to the source of a restore."""
 
 
 class CutStep(Struct, frozen=True, tag=True):
@@ -40,6 +43,8 @@ class CutStep(Struct, frozen=True, tag=True):
     awaits_markers: bool
     may_be_partial: bool
     """A partition that cannot be uploaded, or that lacks a marker, is listed instead of failing the cut."""
+    has_store: bool
+    """False if the node cannot use the store. The cut then does not wait for its uploads to fail."""
 
 
 class CollectCut(Struct, frozen=True, tag=True):
@@ -88,6 +93,8 @@ class StorageReply(Struct, frozen=True, omit_defaults=True):
     notes: Sequence[str] = ()
     incomplete: Sequence[tuple[str, int]] = ()
     """The topic and number of the partitions that make a cut partial."""
+    is_damaged: bool = False
+    """Whether the restore point, or its restored topic, needs records that were found lost."""
 
 
 StorageRequest = CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | DescribeProblems

@@ -4,10 +4,12 @@ import asyncio
 
 from ottla.cluster.object_storage import messages as m
 from ottla.cluster.object_storage.backups.catalog import Catalog
+from ottla.cluster.object_storage.backups.listings import Listings
 from ottla.cluster.object_storage.backups.restore_points import RestorePoints
 from ottla.cluster.object_storage.backups.restores import restore
 from ottla.cluster.object_storage.backups.verification import Verifier
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.lost_objects import LostObjects
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.cuts import LeaderCuts
@@ -29,8 +31,10 @@ class StorageRuntime:
         self.store_check = StoreCheck(node, self.stores, peers)
         self._commits = RemoteLogCommits(node.controller_client, errors)
         self.catalog = Catalog(node, self.stores, self._commits)
-        self.verifier = Verifier(node, self.catalog, self._commits)
-        self.restore_points = RestorePoints(node, self.catalog, self.store_check, peers, errors)
+        lost_objects = LostObjects(node, self.stores)
+        self.verifier = Verifier(node, self.catalog, self._commits, lost_objects)
+        listings = Listings(node, self.stores, self._commits, lost_objects)
+        self.restore_points = RestorePoints(node, self.catalog, listings, self.store_check, peers, errors)
         chains = ChainStore(self.stores)
         self._cuts = LeaderCuts(node)
         self._retention = Retention(node, chains, self._commits, self._cuts, self.store_check)
@@ -65,7 +69,9 @@ class StorageRuntime:
             case m.EndCut():
                 self._cuts.end_cut(request.cut_id)
             case m.CreateRestorePoint():
-                return m.StorageReply(restore_point=await self.restore_points.create())
+                point = await self.restore_points.create()
+                losses = await self.catalog.known_losses(self._node.require_url(), point)
+                return m.StorageReply(restore_point=point, is_damaged=bool(losses))
             case m.Restore():
                 return await restore(self._node, self.catalog, self.store_check, request)
             case m.DescribeProblems():

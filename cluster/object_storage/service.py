@@ -8,7 +8,6 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.object_storage import messages as m
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -24,6 +23,7 @@ if TYPE_CHECKING:
     from ottla.cluster.object_storage.runtime import StorageRuntime
 
 ACCEPT_S = 10.0
+LISTING_AGE_MAX_MS = 3_600_000
 
 
 class PartitionLoss(NamedTuple):
@@ -59,6 +59,8 @@ class BackupStatus(NamedTuple):
     interval_ms: int
     restore_point_ms: int
     """The time of the newest restore point in the store, or 0."""
+    listed_ms: int
+    """When the last listing of the store began, or 0."""
     remote_bytes: int
     sources: list[str]
     """The stores of other objects that partitions or this restore point still need."""
@@ -134,12 +136,10 @@ class ObjectStorageService:
         """Raise OttlaError unless all live nodes can use a store and see the same one."""
         await self.runtime.store_check.check_nodes(url)
 
-    async def create_restore_point(self, timeout_s: float) -> RestorePoint:
+    async def create_restore_point(self, timeout_s: float) -> m.StorageReply:
         """Write a restore point now. Raises OttlaError."""
         self._node.require_url()
-        reply = await self._peers.call_target(m.CreateRestorePoint(), timeout_s, timeout_s)
-        assert reply.restore_point is not None
-        return reply.restore_point
+        return await self._peers.call_target(m.CreateRestorePoint(), timeout_s, timeout_s)
 
     async def restore(self, request: m.Restore, timeout_s: float) -> m.StorageReply:
         """Restore the metadata; the leaders then get the records. A repeated request continues. Raises OttlaError."""
@@ -173,10 +173,16 @@ class ObjectStorageService:
             problems.append(
                 "the newest restore point is lost, or may need an object that was; the next one replaces it"
             )
+        if time_ms and not last.is_damaged and not last.is_listed(node.clock.wall_ms(), LISTING_AGE_MAX_MS):
+            problems.append(
+                "objects may be missing: the store has not been listed in the last hour, or since the last sign of a "
+                "loss; wait for the listing"
+            )
         return BackupStatus(
             url=node.url,
             interval_ms=interval_ms,
             restore_point_ms=time_ms,
+            listed_ms=last.listed_ms if time_ms else 0,
             remote_bytes=remote_bytes,
             sources=sorted(sources),
             source_bytes=source_bytes,

@@ -1,7 +1,7 @@
 """Opens object stores, and checks that all nodes see the same one."""
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from functools import lru_cache
 from pathlib import Path
@@ -24,6 +24,7 @@ class Stores:
 
     def __init__(self, node: StorageDependencies) -> None:
         self.failed_requests = 0
+        self.rng = node.rng
         self._node = node
         self.reads = asyncio.Semaphore(READS_MAX)
         self._open_store = lru_cache(16)(node.open_store or open_store)
@@ -74,19 +75,28 @@ async def call_nodes(
     peers: StoragePeers, requests: Mapping[int, StorageRequest], timeout_s: float
 ) -> list[StorageReply]:
     """Send a request to each node, and wait for all. Raises BackupError with the first node's error."""
+    replies, failures = await _replies_and_failures(peers, requests, timeout_s)
+    _raise_first(failures)
+    return replies
 
-    async def call(node_id: int) -> StorageReply | BackupError:
+
+async def _replies_and_failures(
+    peers: StoragePeers, requests: Mapping[int, StorageRequest], timeout_s: float
+) -> tuple[list[StorageReply], dict[int, str]]:
+    async def call(node_id: int) -> StorageReply | str:
         try:
             return await peers.call(node_id, requests[node_id], timeout_s)
         except OttlaError as error:
-            return BackupError(f"node {node_id}: {error}")
+            return str(error)
 
-    replies = []
-    for reply in await asyncio.gather(*map(call, requests)):
-        if isinstance(reply, BackupError):
-            raise reply
-        replies.append(reply)
-    return replies
+    results = dict(zip(requests, await asyncio.gather(*map(call, requests)), strict=True))
+    replies = [result for result in results.values() if not isinstance(result, str)]
+    return replies, {node_id: result for node_id, result in results.items() if isinstance(result, str)}
+
+
+def _raise_first(failures: Mapping[int, str]) -> None:
+    for node_id, reason in failures.items():
+        raise BackupError(f"node {node_id}: {reason}")
 
 
 class StoreCheck:
@@ -102,37 +112,53 @@ class StoreCheck:
 
     async def check_nodes(self, url: str) -> None:
         """Check that every live node can write, list, read and delete there. Raises ObjectStoreError, BackupError."""
-        key = f"{self._probe_folder()}/probe"
+        _raise_first(await self.failing_nodes(url))
+
+    async def failing_nodes(self, url: str) -> dict[int, str]:
+        """Return why live nodes cannot use a store, or see another one than this node does.
+
+        Raises ObjectStoreError or BackupError if this node cannot use it.
+        """
+        key, live = f"{self._probe_folder()}/probe", self._live_nodes()
         await self._require_outside_data_directory(url)
         with self._stores.using(url) as store:
             async with time_limit(2 * CHECK_S, f"the check of {url}"):
                 await self._stores.require_not_emptied(store)
                 await store.put(key, b"1")
-                try:
-                    self._sharing |= await self.check_readable(url, key)
-                except BackupError:
-                    await store.delete(key)
-                    raise
+                failures = await self._ask(live, CheckStore(url, key, writes=True))
                 await store.delete(key)
+        self._sharing |= {node_id: (url, epoch) for node_id, epoch in live.items() if node_id not in failures}
+        return failures
 
-    async def check_readable(self, url: str, key: str) -> dict[int, tuple[str, int]]:
-        """Check that every live node can read an object, and return these nodes. Raises BackupError."""
+    async def nodes_with_access(self, url: str) -> set[int]:
+        """Return the live nodes that can use a store, each by itself."""
+        live = self._live_nodes()
+        return live.keys() - await self._ask(live, CheckStore(url, "", writes=True))
+
+    async def check_readable(self, url: str, key: str) -> None:
+        """Check that every live node can read an object. Raises BackupError."""
+        _raise_first(await self._ask(self._live_nodes(), CheckStore(url, key, writes=False)))
+
+    def _live_nodes(self) -> dict[int, int]:
+        """Return their broker epochs."""
         brokers = self._node.metadata.image.brokers.values()
-        live = {broker.node_id: (url, broker.broker_epoch) for broker in brokers if not broker.fenced}
-        await call_nodes(self._peers, dict.fromkeys(live, CheckStore(url, key)), CHECK_S + 1)
-        return live
+        return {broker.node_id: broker.broker_epoch for broker in brokers if not broker.fenced}
+
+    async def _ask(self, nodes: Iterable[int], request: CheckStore) -> dict[int, str]:
+        _, failures = await _replies_and_failures(self._peers, dict.fromkeys(nodes, request), CHECK_S + 1)
+        return failures
 
     async def check_this_node(self, request: CheckStore) -> None:
-        """Answer another node's check. Nothing is written to the source of a restore. Raises ObjectStoreError."""
+        """Answer another node's check. Raises ObjectStoreError."""
         with self._stores.using(request.url) as store:
             async with time_limit(CHECK_S, f"the check of {request.url}"):
                 try:
-                    await store.get(request.key, 0, 1)
+                    await (store.get(request.key, 0, 1) if request.key else self._stores.require_not_emptied(store))
                 except MissingObjectError:
                     raise ObjectStoreError(
                         f"{request.url} lacks an object that another node sees: give all nodes the same store"
                     ) from None
-                if request.key.endswith("/probe"):
+                if request.writes:
                     await self._require_outside_data_directory(request.url)
                     folder = self._probe_folder()
                     await store.put(f"{folder}/probe", b"1")

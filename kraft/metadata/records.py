@@ -322,6 +322,18 @@ class LastRestorePoint(_Record, frozen=True, tag="restore_point"):
     """Whether it may need an object that is lost."""
     loss_reports: int = 0
     """Counts the cluster's reports of lost objects."""
+    listed_ms: int = 0
+    """When the last listing of the whole store began; 0 if there was none."""
+    listed_reports: int = 0
+    """The value of `loss_reports` then."""
+
+    def is_listed(self, now_ms: int, within_ms: int) -> bool:
+        """Return whether the store was listed recently, and after the last sign of a loss."""
+        return (
+            self.listed_reports == self.loss_reports
+            and self.listed_ms > 0
+            and abs(now_ms - self.listed_ms) <= within_ms
+        )
 
 
 class RestoreState(_Record, frozen=True, tag="restore"):

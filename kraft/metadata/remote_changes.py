@@ -90,9 +90,10 @@ def _accepted(log: RemoteLog, change: LossAcceptance) -> RemoteLog:
 
 def commit_restore_point(draft: Draft, request: CommitRestorePoint) -> ControllerResult:
     """Note the newest restore point, so that every node knows its state without asking the store."""
-    point, loss_reports = request.restore_point, draft.image.last_restore_point.loss_reports
-    is_damaged = point.is_damaged or point.loss_reports != loss_reports
-    draft.emit(replace(point, is_damaged=is_damaged, loss_reports=loss_reports))
+    point, last = request.restore_point, draft.image.last_restore_point
+    if point.sequence >= last.sequence:
+        is_damaged = point.is_damaged or point.loss_reports != last.loss_reports
+        draft.emit(replace(point, is_damaged=is_damaged, loss_reports=last.loss_reports))
     return draft.result(Done())
 
 

@@ -173,6 +173,8 @@ class SimulatorOptions(_Section, frozen=True):
     """The object store is slow, loses requests, and has outages."""
     damaging_store: bool = False
     """The object store confirms some uploads of records, but loses or damages them."""
+    store_rollbacks: bool = False
+    """The object store loses what was written in the last seconds, now and then."""
     restores: Annotated[int, Meta(ge=0, le=10)] = 0
     """How many restore points are restored into new clusters at the end."""
     idle_faults: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""Object stores in memory, with outages, lost responses, late writes, and objects that are lost or damaged."""
+"""Object stores in memory, with outages, lost responses, late writes, rollbacks, and lost or damaged objects."""
 
 import asyncio
 import random
@@ -6,11 +6,12 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
+from functools import partial
 from typing import TypeVar
 
 from ottla.cluster.object_storage.backups import garbage_collection, restore_points
 from ottla.cluster.object_storage.chains import chain_store, object_format
-from ottla.cluster.object_storage.keys import ObjectName
+from ottla.cluster.object_storage.keys import ObjectName, cluster_key
 from ottla.cluster.object_storage.leaders import uploads
 from ottla.common.clock import wall_ms
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
@@ -18,6 +19,7 @@ from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStor
 T = TypeVar("T")
 
 LATE_S = 10.0
+_LISTING_INTERVAL_MS = restore_points.LISTING_INTERVAL_MS
 _SMALL_LIMITS = {
     (uploads, "CHUNK_BYTES"): 400,
     (uploads, "OBJECT_BYTES"): 1000,
@@ -25,6 +27,9 @@ _SMALL_LIMITS = {
     (chain_store, "WINDOW_CHUNKS"): 5,
     (object_format, "FAN_OUT"): 3,
     (restore_points, "COLLECTION_INTERVAL_MS"): 4000,
+    (restore_points, "LISTED_WITH_POINT_MAX"): 60,
+    (restore_points, "LISTING_INTERVAL_MS"): 5000,
+    (restore_points, "LISTING_PAUSE_S"): 1.0,
     (garbage_collection, "MIN_AGE_MS"): 20_000,
 }
 
@@ -45,6 +50,11 @@ def small_objects() -> Iterator[None]:
             setattr(module, name, value)
 
 
+def end_frequent_listings() -> None:
+    """Within `small_objects`, let an idle cluster be as quiet as a real one."""
+    restore_points.LISTING_INTERVAL_MS = _LISTING_INTERVAL_MS
+
+
 class SimObjectStores:
     """All stores of a simulation. Several clusters may share them."""
 
@@ -53,6 +63,9 @@ class SimObjectStores:
         """Content and modification time, by URL and key."""
         self.requests = Counter[str]()
         self.is_down = False
+        self.refused_nodes: set[int] = set()
+        """They have wrong credentials."""
+        self.sorts_listings = True
         self.latency_s = 0.01
         self.failure_rate = 0.0
         """The share of requests that fail. A third of these take effect nevertheless, and a third do so later."""
@@ -62,34 +75,53 @@ class SimObjectStores:
         """What was uploaded, for the objects that were lost or damaged."""
         self.never_intact: set[str] = set()
         """Those of them whose only damage happened during their upload."""
+        self.lost_ms: dict[str, int] = {}
+        """When those of them were lost or truncated that a listing can show to be."""
         self._rng = rng
 
     def damage(self, where: str) -> None:
         """Remove an object, truncate it, or flip one of its bits."""
-        data, modified_ms = self.objects.pop(where)
-        self.originals.setdefault(where, data)
-        self.never_intact.discard(where)
+        data, modified_ms = self.objects[where]
+        self._lose(where)
         at = self._rng.randrange(len(data) or 1)
         if rest := self._rng.choice(
             (None, data[:at], data[:at] + bytes(byte ^ 1 for byte in data[at : at + 1]) + data[at + 1 :])
         ):
             self.objects[where] = rest, modified_ms
+            if len(rest) == len(self.originals[where]):
+                del self.lost_ms[where]
+
+    def roll_back(self, to_ms: int) -> None:
+        """Lose the objects that were written after a time, as a failover to an asynchronous replica does.
+
+        The store still knows the cluster. Otherwise an operator would have to act.
+        """
+        for where, (_, modified_ms) in list(self.objects.items()):
+            if modified_ms > to_ms and f"/{cluster_key('')}" not in where:
+                self._lose(where)
+
+    def _lose(self, where: str) -> None:
+        self.originals.setdefault(where, self.objects.pop(where)[0])
+        self.never_intact.discard(where)
+        self.lost_ms.setdefault(where, wall_ms())
 
     def store_object(self, where: str, data: bytes, modified_ms: int) -> None:
         """Carry out an upload."""
         self.objects[where] = data, modified_ms
         self.originals.pop(where, None)
+        self.lost_ms.pop(where, None)
         self.never_intact.discard(where)
         if self.damage_rate and ObjectName.parse(where) and self._rng.random() < self.damage_rate:
             self.damage(where)
             self.never_intact.add(where)
 
-    def open_store(self, url: str) -> ObjectStore:
-        """Return the store of a URL."""
-        return _SimStore(self, url)
+    def open_store(self, node_id: int, url: str) -> ObjectStore:
+        """Return the store of a URL, as a node sees it."""
+        return _SimStore(self, node_id, url)
 
     async def misbehave(self) -> None:
         """Change between health, slowness, lost requests and outages, until cancelled."""
+        self.sorts_listings = self._rng.random() < 0.7
         healthy = self.is_down, self.failure_rate, self.latency_s
         try:
             while True:
@@ -109,10 +141,18 @@ class SimObjectStores:
         finally:
             self.damage_rate = 0.0
 
-    async def request(self, method: str, where: str, effect: Callable[[], T]) -> T:
+    async def go_back_in_time(self) -> None:
+        """Roll back by some seconds now and then, until cancelled."""
+        while True:
+            await asyncio.sleep(self._rng.uniform(3, 15))
+            self.roll_back(wall_ms() - self._rng.choice((500, 2000, 8000)))
+
+    async def request(self, node_id: int, method: str, where: str, effect: Callable[[], T]) -> T:
         """Carry out a request, or fail. Raises ObjectStoreError."""
         self.requests[method] += 1
         await asyncio.sleep(self._rng.uniform(0, self.latency_s))
+        if node_id in self.refused_nodes:
+            raise ObjectStoreError(f"cannot {method} {where}: the store answered 403")
         if self.is_down:
             raise ObjectStoreError(f"cannot {method} {where}: the store answered 503")
         if self._rng.random() < self.failure_rate:
@@ -126,10 +166,10 @@ class SimObjectStores:
 
 
 class _SimStore(ObjectStore):
-    def __init__(self, stores: SimObjectStores, url: str) -> None:
+    def __init__(self, stores: SimObjectStores, node_id: int, url: str) -> None:
         self.url = url
         self._objects = stores.objects
-        self._request = stores.request
+        self._request = partial(stores.request, node_id)
         self._stores = stores
 
     async def put(self, key: str, data: bytes) -> None:
@@ -147,11 +187,13 @@ class _SimStore(ObjectStore):
 
     async def list_objects(self, folder: str) -> AsyncIterator[list[StoredObject]]:
         prefix = f"{self.url}/{folder}/"
-        yield [
+        listed = [
             StoredObject(where[len(self.url) + 1 :], len(data), modified_ms)
             for where, (data, modified_ms) in (await self._request("list", prefix, self._objects.copy)).items()
             if where.startswith(prefix)
         ]
+        # Most stores sort their keys, but none has to.
+        yield sorted(listed) if self._stores.sorts_listings else listed
 
     async def delete(self, key: str) -> None:
         where = f"{self.url}/{key}"

@@ -3,6 +3,7 @@
 import asyncio
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, cast
 
 from ottla.cluster.clocks.cluster_clock import SystemClock
@@ -108,7 +109,8 @@ class SimNode:
         host, port = address.split(":")
         advertised = {"PEER": Endpoint("PEER", host, int(port))} | ({KAFKA: self.kafka} if cluster.has_kafka else {})
         disk, clock = cluster.hardware(self, process_disk)
-        environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters(), cluster.stores.open_store)
+        open_store = partial(cluster.stores.open_store, self.node_id)
+        environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters(), open_store)
         self.broker = await Broker.open(config, environment, advertised)
         cluster.on_opened.run(self.broker)
         self.life = Lifecycle(self.broker)

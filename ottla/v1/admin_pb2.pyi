@@ -3332,6 +3332,7 @@ class RestorePoint(_message.Message):
     SEQUENCE_FIELD_NUMBER: _builtins.int
     INCOMPLETE_PARTITIONS_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    DAMAGED_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     """Of its object, relative to the store's URL."""
     cluster_id: _builtins.str
@@ -3346,6 +3347,8 @@ class RestorePoint(_message.Message):
     """It is partial if partitions are missing or older in it."""
     topic_id: _builtins.str
     """Only in the list for one topic."""
+    damaged: _builtins.bool
+    """It needs records that were found missing or damaged in the store."""
     def __init__(
         self,
         *,
@@ -3358,10 +3361,11 @@ class RestorePoint(_message.Message):
         sequence: _builtins.int = ...,
         incomplete_partitions: _builtins.int = ...,
         topic_id: _builtins.str = ...,
+        damaged: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "incomplete_partitions", b"incomplete_partitions", "key", b"key", "partitions", b"partitions", "sequence", b"sequence", "size_bytes", b"size_bytes", "time_ms", b"time_ms", "topic_id", b"topic_id", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "damaged", b"damaged", "incomplete_partitions", b"incomplete_partitions", "key", b"key", "partitions", b"partitions", "sequence", b"sequence", "size_bytes", b"size_bytes", "time_ms", b"time_ms", "topic_id", b"topic_id", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3402,6 +3406,7 @@ class DescribeBackupResponse(_message.Message):
     STALE_FIELD_NUMBER: _builtins.int
     LOSSES_FIELD_NUMBER: _builtins.int
     LOSS_COUNT_FIELD_NUMBER: _builtins.int
+    LISTED_MS_FIELD_NUMBER: _builtins.int
     enabled: _builtins.bool
     """Whether the cluster has an object store."""
     url: _builtins.str
@@ -3421,6 +3426,8 @@ class DescribeBackupResponse(_message.Message):
     stale: _builtins.bool
     """The node could not confirm with the controller that this is up to date."""
     loss_count: _builtins.int
+    listed_ms: _builtins.int
+    """When the cluster began its last listing of the store, which finds missing objects; 0 if there was none."""
     @_builtins.property
     def sources(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -3448,10 +3455,11 @@ class DescribeBackupResponse(_message.Message):
         stale: _builtins.bool = ...,
         losses: _abc.Iterable[Global___RemoteLoss] | None = ...,
         loss_count: _builtins.int = ...,
+        listed_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["depends_on_source", b"depends_on_source", "downloading_partitions", b"downloading_partitions", "enabled", b"enabled", "interval_ms", b"interval_ms", "loss_count", b"loss_count", "losses", b"losses", "overdue", b"overdue", "problems", b"problems", "remote_bytes", b"remote_bytes", "restore_point_ms", b"restore_point_ms", "source_bytes", b"source_bytes", "sources", b"sources", "stale", b"stale", "url", b"url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["depends_on_source", b"depends_on_source", "downloading_partitions", b"downloading_partitions", "enabled", b"enabled", "interval_ms", b"interval_ms", "listed_ms", b"listed_ms", "loss_count", b"loss_count", "losses", b"losses", "overdue", b"overdue", "problems", b"problems", "remote_bytes", b"remote_bytes", "restore_point_ms", b"restore_point_ms", "source_bytes", b"source_bytes", "sources", b"sources", "stale", b"stale", "url", b"url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,5 +1,6 @@
 """AdminService: backups and restores."""
 
+from itertools import groupby
 from typing import NamedTuple
 from uuid import UUID
 
@@ -9,7 +10,7 @@ from ottla.cluster.listeners.grpc.configs import Context
 from ottla.cluster.listeners.grpc.errors import abort, or_abort, to_proto
 from ottla.cluster.listeners.grpc.transaction_admin import GrpcTransactionAdmin
 from ottla.cluster.object_storage.keys import RestorePoint
-from ottla.cluster.object_storage.messages import Restore
+from ottla.cluster.object_storage.messages import Restore, StorageReply
 from ottla.cluster.object_storage.service import ObjectStorageService, PartitionLoss
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.security.audit.changes import UNCONFIRMED
@@ -47,6 +48,7 @@ class GrpcBackups(GrpcTransactionAdmin):
             enabled=bool(status.url),
             interval_ms=status.interval_ms,
             restore_point_ms=status.restore_point_ms,
+            listed_ms=status.listed_ms,
             overdue=self._backups.storage.restore_point_age().is_overdue,
             remote_bytes=status.remote_bytes,
             depends_on_source=bool(status.sources),
@@ -110,8 +112,12 @@ class GrpcBackups(GrpcTransactionAdmin):
             ]
             for message, point, topic in zip(listed, topics, topics.values(), strict=True):
                 message.key, message.topic_id = point.key, str(topic.topic_id)
+                message.damaged = bool(await or_abort(catalog.known_losses(url, point, request.topic), context))
             return pb.ListRestorePointsResponse(restore_points=listed)
-        newest = [_restore_point(point) async for point in in_slices(points[-ENTRIES_MAX:])]
+        damaged = set[RestorePoint]()
+        for _, of_cluster in groupby(points[-ENTRIES_MAX:], key=lambda point: point.cluster_id):
+            damaged |= await or_abort(catalog.damaged_points(url, list(of_cluster)), context)
+        newest = [_restore_point(point, damaged=point in damaged) async for point in in_slices(points[-ENTRIES_MAX:])]
         return pb.ListRestorePointsResponse(restore_points=newest, omitted=len(points) - len(newest))
 
     async def CreateRestorePoint(
@@ -121,10 +127,10 @@ class GrpcBackups(GrpcTransactionAdmin):
         await or_abort(self._admin.confirm_acls(), context)
         await self._admin.catch_up()
         try:
-            point = await self._backups.storage.create_restore_point(_timeout_s(context))
+            reply = await self._backups.storage.create_restore_point(_timeout_s(context))
         except OttlaError as error:
             return pb.CreateRestorePointResponse(error=to_proto(error))
-        return pb.CreateRestorePointResponse(restore_point=_restore_point(point))
+        return pb.CreateRestorePointResponse(restore_point=_replied_point(reply))
 
     async def VerifyRestorePoint(
         self, request: pb.VerifyRestorePointRequest, context: Context
@@ -161,7 +167,7 @@ class GrpcBackups(GrpcTransactionAdmin):
                 event = AuditEvent.of_caller(AuditKind.RESTORE, caller, resource=resource, detail=detail)
                 storage.on_audit_event.run(event)
         await self._admin.catch_up()
-        return pb.RestoreResponse(restore_point=_restore_point(reply.restore_point), notes=reply.notes)
+        return pb.RestoreResponse(restore_point=_replied_point(reply), notes=reply.notes)
 
     async def _checked_url(self, context: Context, url: str, *names: str) -> str:
         """Return the store of a request. End the call if the request is invalid or the caller's right is in doubt."""
@@ -186,7 +192,12 @@ def _timeout_s(context: Context) -> float:
     return max(left_s - RESPONSE_RESERVE_S, left_s / 2)
 
 
-def _restore_point(point: RestorePoint) -> pb.RestorePoint:
+def _replied_point(reply: StorageReply) -> pb.RestorePoint:
+    assert reply.restore_point is not None
+    return _restore_point(reply.restore_point, damaged=reply.is_damaged)
+
+
+def _restore_point(point: RestorePoint, *, damaged: bool = False) -> pb.RestorePoint:
     return pb.RestorePoint(
         key=point.key,
         cluster_id=point.cluster_id,
@@ -196,6 +207,7 @@ def _restore_point(point: RestorePoint) -> pb.RestorePoint:
         size_bytes=point.size_bytes,
         sequence=point.sequence,
         incomplete_partitions=point.incomplete_partitions,
+        damaged=damaged,
     )
 
 

@@ -1,10 +1,12 @@
 """The restore points in a store. Each is one object: a snapshot of the metadata with the remote logs of its cut."""
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import pairwise
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -14,7 +16,7 @@ from ottla.cluster.object_storage.backups.expiry import expired_points
 from ottla.cluster.object_storage.chains.chain_store import LOST
 from ottla.cluster.object_storage.chains.object_format import damaged, digest
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint, cluster_key
+from ottla.cluster.object_storage.keys import RESTORE_POINTS, LostOffsets, RestorePoint, cluster_key, lost_folder
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.stores import Stores
 from ottla.cluster.replication.partition import TopicIdPartition
@@ -25,9 +27,11 @@ from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, snapshot_records
-from ottla.kraft.metadata.remote_log import Loss
+from ottla.kraft.metadata.remote_log import Loss, overlap
 from ottla.object_store.store import DamagedObjectError
 from ottla.object_store.urls import normalized_url
+
+T = TypeVar("T")
 
 RESTORE_POINT_BYTES_MAX = 256 << 20
 READS_MAX = 16
@@ -51,6 +55,18 @@ class SavedTopic(NamedTuple):
     topic_id: UUID
     partitions: int
     size_bytes: int
+
+
+class KnownLoss(NamedTuple):
+    """Records of a restore point that were found lost."""
+
+    topic: str
+    partition: int
+    offsets: range
+    note: LostOffsets
+
+    def __str__(self) -> str:
+        return f"the offsets {self.offsets.start} to {self.offsets.stop - 1} of {self.topic}-{self.partition}"
 
 
 class _Content(msgspec.Struct, array_like=True):
@@ -140,25 +156,51 @@ class Catalog:
         A topic id never returns, so the restore points between two with the same id are not read.
         """
         errors: dict[RestorePoint, OttlaError] = {}
-        topics: dict[int, SavedTopic | None] = {}
 
-        async def read(index: int) -> OttlaError | None:
+        async def read(point: RestorePoint) -> SavedTopic | None:
             try:
-                topics[index] = (await self._read(url, points[index])).topics.get(name)
+                return (await self._read(url, point)).topics.get(name)
             except LOST as error:
-                topics[index], errors[points[index]] = None, error
-            except OttlaError as error:
-                return error
-            return None
+                errors[point] = error
+                return None
 
-        unread = sorted({0, len(points) - 1}) if points else []
-        while unread:
-            for error in filter(None, await asyncio.gather(*map(read, unread[:READS_MAX]))):
-                raise error
-            ids = {index: topic.topic_id if topic else index for index, topic in topics.items()}
-            unread = [(a + b) // 2 for a, b in pairwise(sorted(ids)) if b - a > 1 and ids[a] != ids[b]]
+        topics = await _read_changes(points, read, lambda topic: topic and topic.topic_id)
         newest = {topic.topic_id: (index, topic) for index, topic in sorted(topics.items()) if topic}
         return {points[index]: topic for index, topic in sorted(newest.values())}, errors
+
+    async def lost_offsets(self, url: str, cluster_id: str) -> list[LostOffsets]:
+        """Return what a cluster has noted about lost objects."""
+        listing = self.stores.listing(url, lost_folder(cluster_id))
+        return [note async for stored in listing if (note := LostOffsets.parse(stored.key))]
+
+    async def known_losses(self, url: str, point: RestorePoint, topic: str = "") -> list[KnownLoss]:
+        """Return the records of a restore point, or of one of its topics, that were found lost. Raises as `load`."""
+        notes = await self.lost_offsets(url, point.cluster_id)
+        losses = await self._losses_in(url, point, notes) if notes else []
+        return [loss for loss in losses if topic in ("", loss.topic)]
+
+    async def _losses_in(self, url: str, point: RestorePoint, notes: Sequence[LostOffsets]) -> list[KnownLoss]:
+        return await self._node.disk.work(partial(_known_losses, (await self.load(url, point)).image, notes))
+
+    async def damaged_points(self, url: str, points: Sequence[RestorePoint]) -> set[RestorePoint]:
+        """Return those of one cluster's restore points, given oldest first, that need records which were found lost."""
+        if not points or not (notes := await self.lost_offsets(url, points[0].cluster_id)):
+            return set()
+
+        async def read(point: RestorePoint) -> frozenset[LostOffsets] | None:
+            try:
+                return frozenset(loss.note for loss in await self._losses_in(url, point, notes))
+            except LOST:
+                return None
+
+        sequences = [point.sequence for point in points]
+        noted = {bisect_left(sequences, note.sequence) + later for note in notes for later in range(3)}
+        needed = await _read_changes(points, read, lambda needed_notes: needed_notes, noted)
+        damaged, is_damaged = set[RestorePoint](), False
+        for index, point in enumerate(points):
+            if is_damaged := needed[index] != frozenset() if index in needed else is_damaged:
+                damaged.add(point)
+        return damaged
 
     async def delete_expired(self, url: str) -> list[RestorePoint]:
         """Delete the old restore points of this cluster, and return the others."""
@@ -172,6 +214,49 @@ class Catalog:
                 with self.stores.using(url) as store:
                     await store.delete(point.key)
         return [point for point in points if point not in expired]
+
+
+async def _read_changes(
+    points: Sequence[RestorePoint],
+    read: Callable[[RestorePoint], Awaitable[T]],
+    identity: Callable[[T], object],
+    indexes: Iterable[int] = (),
+) -> dict[int, T]:
+    """Read the first and last restore point, those at `indexes`, and both sides of each change between them.
+
+    The points between two results with the same identity are not read, unless that is None. Returns results by index.
+    """
+    results: dict[int, T] = {}
+
+    async def read_one(index: int) -> OttlaError | None:
+        try:
+            results[index] = await read(points[index])
+        except OttlaError as error:
+            return error
+        return None
+
+    required = {index for index in (0, len(points) - 1, *indexes) if 0 <= index < len(points)}
+    while True:
+        ids = {index: identity(result) for index, result in results.items()}
+        changes = ((a, b) for a, b in pairwise(sorted(ids)) if b - a > 1 and (ids[a] is None or ids[a] != ids[b]))
+        if not (unread := sorted(required - results.keys()) or [(a + b) // 2 for a, b in changes]):
+            return results
+        for error in filter(None, await asyncio.gather(*map(read_one, unread[:READS_MAX]))):
+            raise error
+
+
+def _known_losses(image: MetadataImage, notes: Iterable[LostOffsets]) -> list[KnownLoss]:
+    by_folder = defaultdict[str, list[LostOffsets]](list)
+    for note in notes:
+        by_folder[note.folder].append(note)
+    return [
+        KnownLoss(image.topics_by_id[topic_id].name, number, offsets, note)
+        for topic_id, logs in image.remote_logs.items()
+        for number, log in logs.items()
+        for chain in log.chains
+        for note in by_folder.get(chain.folder, ())
+        if (offsets := overlap(overlap(note.offsets, chain.offsets), log.offsets))
+    ]
 
 
 def _encode(saved: SavedMetadata, sequence: int, time_ms: int) -> tuple[RestorePoint, bytes]:
@@ -191,6 +276,11 @@ def _encode(saved: SavedMetadata, sequence: int, time_ms: int) -> tuple[RestoreP
         sum(topic.size_bytes for topic in topics.values()),
     )
     return RestorePoint(image.cluster_id, sequence, time_ms, *counts, len(saved.incomplete), digest(data)), data
+
+
+def decode_restore_point(data: memoryview, url: str, point: RestorePoint) -> SavedMetadata:
+    """Decode the object of a restore point. Raises DamagedObjectError, UnknownFormatError, UnreadableMetadataError."""
+    return _replay(_decode(data, f"{url}/{point.key}", point), url, point)
 
 
 def _decode(data: memoryview, where: str, point: RestorePoint) -> _Content:

@@ -9,7 +9,7 @@ delivery. Two kinds of logs have no place in this order, so their high watermark
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from enum import Enum, auto
 from uuid import UUID
 
@@ -69,10 +69,13 @@ class ConsistentCut:
     """One attempt of the active controller. It fails if a partition changes its leader before it is uploaded.
 
     With `may_be_partial`, a partition that cannot take part gets what it had uploaded before, and is listed in
-    `incomplete`.
+    `incomplete`. So does one with new records whose leader is among the nodes `without_store`.
     """
 
-    def __init__(self, node: StorageDependencies, peers: StoragePeers, *, may_be_partial: bool) -> None:
+    def __init__(
+        self, node: StorageDependencies, peers: StoragePeers, without_store: Container[int], *, may_be_partial: bool
+    ) -> None:
+        self._without_store = without_store
         self.incomplete: set[tuple[str, int]] = set()
         self._may_be_partial = may_be_partial
         self._node = node
@@ -140,6 +143,7 @@ class ConsistentCut:
                 is_first=is_first,
                 awaits_markers=not noted,
                 may_be_partial=self._may_be_partial,
+                has_store=node_id not in self._without_store,
             )
             for node_id in self._brokers
         }

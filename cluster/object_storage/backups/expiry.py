@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from math import inf
 from uuid import UUID
 
-from ottla.cluster.object_storage.keys import ObjectName, RestorePoint
+from ottla.cluster.object_storage.keys import LostOffsets, ObjectName, RestorePoint
 from ottla.kraft.metadata.remote_log import RemoteLog
 
 
@@ -40,6 +40,12 @@ class UsedOffsets:
             used[topic_id] = min(start, log.start_offset), max(end, chain.root.end_offset)
 
     def is_needed(self, key: str) -> bool:
-        """Return whether an object may have records or manifests of these logs."""
-        name, used = ObjectName.parse(key), self._by_folder.get(key.rpartition("/")[0], {}).values()
-        return name is not None and any(start < name.end_offset and name.base_offset < end for start, end in used)
+        """Return whether an object may have records or manifests of these logs, or notes their loss."""
+        if (note := LostOffsets.parse(key)) is not None:
+            return self._is_used(note.folder, note.offsets)
+        name = ObjectName.parse(key)
+        return name is not None and self._is_used(key.rpartition("/")[0], range(name.base_offset, name.end_offset))
+
+    def _is_used(self, folder: str, offsets: range) -> bool:
+        used = self._by_folder.get(folder, {}).values()
+        return any(start < offsets.stop and offsets.start < end for start, end in used)

@@ -7,7 +7,7 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.object_storage.backups.catalog import Catalog
 from ottla.cluster.object_storage.backups.expiry import UsedOffsets
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint, logs_folder, partition_folder
+from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint, logs_folder, lost_folder, partition_folder
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.remote_log import RemoteState
 from ottla.object_store.store import DamagedObjectError, MissingObjectError
@@ -50,12 +50,13 @@ class GarbageCollection:
         points = stores.listing(self._url, f"{RESTORE_POINTS}/{node.cluster_id}")
         now_ms = max([stored.modified_ms async for stored in points if stored.key == self._retained[-1].key], default=0)
         deleted = 0
-        async for stored in stores.listing(self._url, logs_folder(node.cluster_id)):
-            is_needed = self._used.is_needed(stored.key) or stored.key.rsplit("/", 2)[0] in self._searched
-            if not is_needed and now_ms - stored.modified_ms > MIN_AGE_MS:
-                with stores.using(self._url) as store:
-                    await store.delete(stored.key)
-                deleted += 1
+        for folder in (logs_folder(node.cluster_id), lost_folder(node.cluster_id)):
+            async for stored in stores.listing(self._url, folder):
+                is_needed = self._used.is_needed(stored.key) or stored.key.rsplit("/", 2)[0] in self._searched
+                if not is_needed and now_ms - stored.modified_ms > MIN_AGE_MS:
+                    with stores.using(self._url) as store:
+                        await store.delete(stored.key)
+                    deleted += 1
         return deleted
 
     async def _mark(self, image: MetadataImage) -> None:

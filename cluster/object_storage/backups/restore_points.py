@@ -1,14 +1,17 @@
-"""Writes restore points and deletes what has expired, while this node is the active controller."""
+"""Writes restore points, lists the store and deletes what has expired, while this node is the active controller."""
 
 import asyncio
 import logging
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
+
+from msgspec.structs import replace
 
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.object_storage.backups.catalog import Catalog
 from ottla.cluster.object_storage.backups.consistent_cut import ConsistentCut
 from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
+from ottla.cluster.object_storage.backups.listings import Listing, Listings
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import BackupError, StoragePeers
@@ -29,8 +32,12 @@ COLLECTION_INTERVAL_MS = 6 * 3_600_000
 PARTIAL_AFTER_MS = 4000
 """Attempts must have failed for this long before a restore point may be partial. A failover is over by then."""
 REPLACE_DAMAGED_MS = 10_000
+LISTED_WITH_POINT_MAX = 10_000
+"""A store with at most so many objects is listed for each restore point, a larger one beside them."""
+LISTING_INTERVAL_MS = 30 * 60_000
+LISTING_PAUSE_S = 10.0
 NAMED_MAX = 5
-_FAILED, _NOT_COLLECTED = "no restore point", "unused objects not deleted"
+_FAILED, _NOT_COLLECTED, _NOT_LISTED = "no restore point", "unused objects not deleted", "store not listed"
 
 
 class RestorePoints:
@@ -40,6 +47,7 @@ class RestorePoints:
         self,
         node: StorageDependencies,
         catalog: Catalog,
+        listings: Listings,
         store_check: StoreCheck,
         peers: StoragePeers,
         errors: UnexpectedErrors,
@@ -48,7 +56,10 @@ class RestorePoints:
         self._failing_since_ms: int | None = None
         self._node = node
         self._catalog = catalog
+        self._listings = listings
         self._store_check = store_check
+        self._without_store: Mapping[int, str] = {}
+        """Why nodes have failed the check before the last restore point."""
         self._peers = peers
         self._lock = asyncio.Lock()
         self._collections = asyncio.Queue[GarbageCollection](1)
@@ -57,13 +68,16 @@ class RestorePoints:
 
     def problems(self) -> list[str]:
         """Return why the last attempts have failed."""
-        is_responsible = self._node.controller.active and self._node.url
-        return [f"{event}: {reason}" for event, reason in self._failures.items() if is_responsible]
+        if not self._node.controller.active or not self._node.url:
+            return []
+        nodes = [f"node {node_id} cannot use the store: {reason}" for node_id, reason in self._without_store.items()]
+        return [*(f"{event}: {reason}" for event, reason in self._failures.items()), *nodes[:NAMED_MAX]]
 
     async def run_backups(self) -> None:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._collect_garbage())
+            tasks.create_task(self._list_when_due())
             pause_s = CHECK_S
             while True:
                 await asyncio.sleep(pause_s)
@@ -72,6 +86,7 @@ class RestorePoints:
                         await self.create()
                 elif not self._node.controller.active:
                     self._failures.clear()
+                    self._without_store = {}
                 pause_s = min(2 * pause_s, RETRY_S_MAX) if _FAILED in self._failures else CHECK_S
 
     def _is_due(self) -> bool:
@@ -99,7 +114,7 @@ class RestorePoints:
         node = self._node
         async with self._lock:
             url = node.require_url()
-            await self._store_check.check_nodes(url)
+            await self._check_nodes(url)
             # The metadata may have lost the last ones.
             stored = await self._catalog.restore_points(url, node.cluster_id)
             before = node.metadata.image
@@ -109,6 +124,9 @@ class RestorePoints:
             if store_url(image) != url:
                 raise BackupError("the object store has just changed")
             point = await self._catalog.save(image, incomplete, sequence, time_ms)
+            listing = None
+            with suppress(OttlaError), self._reporting(_NOT_LISTED):
+                listing = await self._listings.list_store(url, [image], LISTED_WITH_POINT_MAX)
             if image.restore != node.metadata.image.restore:
                 raise BackupError("the cluster has just been restored")
             last = LastRestorePoint(
@@ -121,25 +139,73 @@ class RestorePoints:
                 is_damaged=_has_losses(before),
                 loss_reports=previous.loss_reports,
             )
+            if listing is not None:
+                last = _with_listing(last, listing)
+            elif previous.url == url and not _is_restored_since(node.metadata.image, previous.listed_ms):
+                last = replace(last, listed_ms=previous.listed_ms, listed_reports=previous.listed_reports)
             await node.controller.submit(CommitRestorePoint(restore_point=last))
             took_ms = node.clock.wall_ms() - time_ms
             log.info("restore point written", key=point.key, took_ms=took_ms, incomplete=last.incomplete or None)
             await self._expire(url, point, previous.time_ms)
             return point
 
+    async def _check_nodes(self, url: str) -> None:
+        """Note the nodes that cannot use the store. If this one cannot, another voter must write the restore points."""
+        node, has_failed_before = self._node, _FAILED in self._failures
+        try:
+            self._without_store = await self._store_check.failing_nodes(url)
+            if (reason := self._without_store.get(node.config.node_id)) is not None:
+                raise BackupError(reason)
+        except OttlaError:
+            self._without_store = {}
+            with_access = await self._store_check.nodes_with_access(url) if has_failed_before else set()
+            if node.config.node_id not in with_access and (voters := with_access & node.driver.node.membership.voters):
+                log.warning("transferring the quorum's leadership: this node cannot use the object store")
+                node.driver.transfer_leadership(node.rng.choice(sorted(voters)))
+            raise
+
     async def _cut(self) -> tuple[MetadataImage, set[tuple[str, int]]]:
         now_ms = self._node.clock.now_ms()
         since_ms = now_ms if self._failing_since_ms is None else self._failing_since_ms
         self._failing_since_ms = since_ms
-        cut = ConsistentCut(self._node, self._peers, may_be_partial=now_ms - since_ms >= PARTIAL_AFTER_MS)
+        may_be_partial = now_ms - since_ms >= PARTIAL_AFTER_MS
+        if self._without_store and not may_be_partial:
+            node_id, reason = min(self._without_store.items())
+            raise BackupError(f"node {node_id}: {reason}")
+        cut = ConsistentCut(self._node, self._peers, self._without_store, may_be_partial=may_be_partial)
         try:
             image = await cut.upload()
         except NotLeaderError as error:
             self._failing_since_ms = None
             raise BackupError("the active controller has just changed") from error
-        if not cut.incomplete:
+        if not cut.incomplete and not self._without_store:
             self._failing_since_ms = None
         return image, cut.incomplete
+
+    async def _list_when_due(self) -> None:
+        node = self._node
+        while True:
+            await asyncio.sleep(CHECK_S)
+            last = node.metadata.image.last_restore_point
+            is_due = _NOT_LISTED in self._failures or not last.is_listed(node.clock.wall_ms(), LISTING_INTERVAL_MS)
+            if is_due and node.controller.active and last.url == node.url != "":
+                with suppress(OttlaError), self._reporting(_NOT_LISTED):
+                    await self._list_whole_store()
+                await asyncio.sleep(LISTING_PAUSE_S)
+
+    async def _list_whole_store(self) -> None:
+        """Check what the newest restore point needs, and what later ones will need of the present objects."""
+        node = self._node
+        before, images = node.metadata.image.last_restore_point, list[MetadataImage]()
+        points = [] if before.is_damaged else await self._catalog.restore_points(before.url, node.cluster_id)
+        for point in (point for point in points if point.sequence == before.sequence):
+            images.append((await self._catalog.load(before.url, point)).image)
+        listing = await self._listings.list_store(before.url, [*images, node.metadata.image])
+        assert listing is not None
+        async with self._lock:
+            last = node.metadata.image.last_restore_point
+            if (last.url, last.listed_ms) == (before.url, before.listed_ms):
+                await node.controller.submit(CommitRestorePoint(restore_point=_with_listing(last, listing)))
 
     async def _expire(self, url: str, newest: RestorePoint, previous_ms: int) -> None:
         with suppress(OttlaError), self._reporting("old restore points not deleted"):
@@ -176,3 +242,13 @@ def partition_names(partitions: Collection[tuple[str, int]]) -> str:
 
 def _has_losses(image: MetadataImage) -> bool:
     return any(remote.losses for logs in image.remote_logs.values() for remote in logs.values())
+
+
+def _is_restored_since(image: MetadataImage, time_ms: int) -> bool:
+    """Return whether a restore has adopted objects that a listing at this time has not looked for."""
+    return any(remote.restored_ms >= time_ms for logs in image.remote_logs.values() for remote in logs.values())
+
+
+def _with_listing(point: LastRestorePoint, listing: Listing) -> LastRestorePoint:
+    is_damaged = point.is_damaged or listing.has_losses
+    return replace(point, listed_ms=listing.began_ms, listed_reports=listing.loss_reports, is_damaged=is_damaged)

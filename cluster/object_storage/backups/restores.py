@@ -1,11 +1,11 @@
 """Chooses a restore point, and lets the controller restore its metadata. It only reads from the source."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from uuid import UUID
 
-from ottla.cluster.object_storage.backups.catalog import Catalog, SavedMetadata
-from ottla.cluster.object_storage.backups.restore_points import partition_names
+from ottla.cluster.object_storage.backups.catalog import Catalog, KnownLoss, SavedMetadata
+from ottla.cluster.object_storage.backups.restore_points import NAMED_MAX, partition_names
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply
@@ -30,6 +30,7 @@ async def restore(
             points = await _points_of_topic(catalog, url, points, request)
         point, saved = await _choose(catalog, url, points, request, node.metadata.image.restore.key)
         await store_check.check_readable(url, point.key)
+        losses = await catalog.known_losses(url, point, request.topic)
         change = RestoreMetadata(
             key=point.key,
             saved=saved.image,
@@ -47,11 +48,22 @@ async def restore(
         size_bytes = sum(log.size_bytes for log in saved.image.remote_logs.get(topic.topic_id, {}).values())
         point = point._replace(topics=1, partitions=len(topic.partitions), size_bytes=size_bytes)
         point = point._replace(incomplete_partitions=len(_incomplete(saved, request.topic)))
-    return StorageReply(restore_point=point, notes=[*first.notes, *_warnings(node, point, saved, request.topic)])
+    notes = [*first.notes, *_warnings(node, point, saved, request.topic, losses)]
+    return StorageReply(restore_point=point, notes=notes, is_damaged=bool(losses))
 
 
-def _warnings(node: StorageDependencies, point: RestorePoint, saved: SavedMetadata, topic: str) -> Iterator[str]:
-    if point.cluster_id == node.cluster_id and node.metadata.image.last_restore_point.is_damaged:
+def _warnings(
+    node: StorageDependencies, point: RestorePoint, saved: SavedMetadata, topic: str, losses: Sequence[KnownLoss]
+) -> Iterator[str]:
+    if losses:
+        named = ", ".join(map(str, losses[:NAMED_MAX]))
+        more = f" and {len(losses) - NAMED_MAX} more" if len(losses) > NAMED_MAX else ""
+        yield (
+            f"WARNING: this restore point is damaged: the store has lost {named}{more}. "
+            "The restore waits there for the objects or for `ottla backup accept-loss`. `ottla backup list` may show "
+            "an intact restore point for --at."
+        )
+    elif point.cluster_id == node.cluster_id and node.metadata.image.last_restore_point.is_damaged:
         yield "WARNING: the store has lost objects, which this restore point may need: `ottla backup verify` checks it."
     if incomplete := _incomplete(saved, topic):
         yield (

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from ottla.cluster.object_storage.backups.catalog import Catalog
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.lost_objects import LostObjects
 from ottla.cluster.object_storage.chains.reading_back import read_back
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
@@ -31,7 +32,10 @@ class VerifiedPart(NamedTuple):
 class Verifier:
     """Checks all manifests and chunks that a restore would read against their checksums, without any cache."""
 
-    def __init__(self, node: StorageDependencies, catalog: Catalog, commits: RemoteLogCommits) -> None:
+    def __init__(
+        self, node: StorageDependencies, catalog: Catalog, commits: RemoteLogCommits, lost_objects: LostObjects
+    ) -> None:
+        self._lost_objects = lost_objects
         self._catalog = catalog
         self._node = node
         self._commits = commits
@@ -73,6 +77,7 @@ class Verifier:
             )
             if (url, point.cluster_id) == (self._node.url, self._node.cluster_id):
                 await self._commits.report_losses(TopicIdPartition(topic.topic_id, number), part.losses)
+                await self._lost_objects.note_losses(log.chains, part.losses, sequence=point.sequence)
             if part.end_offset < offsets.stop or loop.time() > deadline_s or len(problems) >= PROBLEMS_MAX:
                 return VerifiedPart(size_bytes, problems, (index, part.end_offset))
             offset = 0

@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.chains.object_format import (
+    NONCE_BYTES,
     Chunk,
     check_manifest,
     damaged,
@@ -58,6 +59,8 @@ class ChainStore:
 
     def __init__(self, stores: Stores, *, only_at_url: bool = False) -> None:
         self.stores = stores
+        self.guessed: set[str] = set()
+        """The objects that stand in for lost ones with the same offsets. Nobody may have read them back."""
         self._only_at_url = only_at_url
         self._manifests = OrderedDict[str, list[ManifestEntry]]()
 
@@ -120,11 +123,13 @@ class ChainStore:
             entries = await self.manifest(chain, parent.name)
         except LOST:
             # The previous object's manifest leads to all other records. The rest becomes a chunk without bytes.
-            base_offset = _parse(chain, parent.name).base_offset
-            earlier = [name for name in await self._names(chain) if parent.base_offset < name.end_offset <= base_offset]
+            lost, names = _parse(chain, parent.name), await self._names(chain)
+            earlier = [name for name in names if parent.base_offset < name.end_offset <= lost.base_offset]
             if not earlier:
                 return [replace(parent, level=0)]
-            previous = max(earlier, key=lambda name: (name.end_offset, name.leader_epoch))
+            previous = max(earlier, key=lambda name: (name.digest == lost.previous, name.end_offset, name.leader_epoch))
+            if previous.digest != lost.previous:
+                self.guessed.add(str(previous))
             return [
                 replace(parent, name=str(previous), end_offset=previous.end_offset),
                 replace(parent, base_offset=previous.end_offset, level=0),
@@ -216,8 +221,9 @@ class ChainStore:
     async def _upload(
         self, url: str, folder: str, previous: list[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int
     ) -> list[ManifestEntry]:
-        entries, parts = encode_object(previous, chunks, leader_epoch)
-        data = BytesIO()
+        """Write an object and read it back. A store can confirm bytes that have changed on their way."""
+        entries, parts = encode_object(previous, chunks, leader_epoch, self.stores.rng.randbytes(NONCE_BYTES))
+        key, data = f"{folder}/{entries[-1].name}", BytesIO()
         for part in parts:
             # New pages are slow to touch: one copy of the whole object would delay acknowledgements.
             data.write(part)
@@ -226,9 +232,21 @@ class ChainStore:
             if url.startswith("file:"):
                 # Without its mount, the folder would accept the object and hide it later.
                 await self.stores.require_not_emptied(store)
-            await store.put(f"{folder}/{entries[-1].name}", data.getvalue())
-        self._remember(f"{folder}/{entries[-1].name}", entries)
+            await store.put(key, data.getvalue())
+            if not await _has_object(store, key, data.getvalue()):
+                await store.delete(key)
+                raise ObjectStoreError(f"{url}/{key} has not arrived intact, and its upload will be repeated")
+        self._remember(key, entries)
         return entries
+
+
+async def _has_object(store: ObjectStore, key: str, data: bytes) -> bool:
+    try:
+        stored = await store.get(key, 0, len(data))
+    except MissingObjectError:
+        return False
+    # `==` would compare a memoryview byte by byte.
+    return len(stored) == len(data) and data.startswith(stored)
 
 
 async def _result_or_error(request: Awaitable[T]) -> T | OttlaError:

@@ -4,6 +4,8 @@ A chunk is record batches, followed by the aborted transactions that overlap the
 chunks, and before them everything else in the chain. It stays small because FAN_OUT entries of one level become one
 entry of the next, which refers to an older manifest. The name has the manifest's digest, and the manifest has the
 checksums of the chunks.
+
+The manifest begins with a nonce, so no key is written twice: a repeated or late upload could damage one that is in use.
 """
 
 from collections.abc import Sequence
@@ -14,7 +16,7 @@ import msgspec
 from crc32c import crc32c
 from msgspec.structs import replace
 
-from ottla.cluster.object_storage.keys import ObjectName
+from ottla.cluster.object_storage.keys import NO_PREVIOUS, ObjectName
 from ottla.common import formats
 from ottla.kraft.metadata.remote_log import ManifestEntry
 from ottla.object_store.store import DamagedObjectError
@@ -24,6 +26,7 @@ from ottla.records.transactions import AbortedBatches, AbortedTransaction
 
 FAN_OUT = 16
 TOP_LEVEL = 100
+NONCE_BYTES = 8
 _VERSION = b"\x01"
 
 
@@ -95,7 +98,7 @@ def summary(name: str, entries: Sequence[ManifestEntry], level: int = TOP_LEVEL)
 
 
 def encode_object(
-    previous: Sequence[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int
+    previous: Sequence[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int, nonce: bytes
 ) -> tuple[list[ManifestEntry], list[Buffer]]:
     """Return the manifest and the parts of a chain's next object, given the entries of the last manifest."""
     entries, level = list(previous), 0
@@ -125,8 +128,17 @@ def encode_object(
             )
         )
         position, byte = position + size, byte + len(batches)
-    manifest = _VERSION + msgspec.msgpack.encode(entries)
-    name = ObjectName(chunks[0].base_offset, chunks[-1].end_offset, leader_epoch, len(manifest), digest(manifest))
+    assert len(nonce) == NONCE_BYTES, nonce
+    manifest = _VERSION + nonce + msgspec.msgpack.encode(entries)
+    name = ObjectName(
+        base_offset=chunks[0].base_offset,
+        end_offset=chunks[-1].end_offset,
+        leader_epoch=leader_epoch,
+        manifest_bytes=len(manifest),
+        size_bytes=len(manifest) + position,
+        previous=last.digest if previous and (last := ObjectName.parse(previous[-1].name)) else NO_PREVIOUS,
+        digest=digest(manifest),
+    )
     return _named(entries, name), [manifest, *parts]
 
 
@@ -141,7 +153,7 @@ def decode_manifest(data: memoryview, name: ObjectName, where: str) -> list[Mani
     check_manifest(data, name, where)
     formats.MANIFEST.check(data[0], where)
     try:
-        return _named(msgspec.msgpack.decode(data[1:], type=list[ManifestEntry]), name)
+        return _named(msgspec.msgpack.decode(data[1 + NONCE_BYTES :], type=list[ManifestEntry]), name)
     except msgspec.MsgspecError as error:
         raise damaged(where, "its manifest") from error
 

@@ -7,10 +7,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
-from ottla.cluster.object_storage.messages import BackupError
-from ottla.cluster.object_storage.stores import Stores
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.remote_log import Loss, ObjectChain, RemoteLog
+from ottla.kraft.metadata.remote_log import Loss, RemoteLog
 
 
 class ReadBack(NamedTuple):
@@ -37,7 +35,7 @@ async def read_back(
                 window, await chains.read_chunks(window, with_manifests=with_manifests), strict=True
             ):
                 if isinstance(result, LOST):
-                    _add_loss(losses, place.loss(result))
+                    add_loss(losses, place.loss(result))
                 elif isinstance(result, OttlaError):
                     raise result
                 else:
@@ -52,15 +50,9 @@ async def read_back(
     return ReadBack(offsets.stop, size_bytes, losses)
 
 
-def _add_loss(losses: list[Loss], loss: Loss) -> None:
+def add_loss(losses: list[Loss], loss: Loss) -> None:
+    """Append a loss, or extend the last one if it is adjacent."""
     if losses and losses[-1].end_offset >= loss.start_offset:
         losses[-1] = replace(losses[-1], end_offset=loss.end_offset)
     else:
         losses.append(loss)
-
-
-async def require_intact(stores: Stores, chain: ObjectChain, start_offset: int) -> None:
-    """Read a new chain back from an offset on, before it replaces another one. Raises OttlaError."""
-    offsets = range(start_offset, chain.end_offset)
-    for loss in (await read_back(ChainStore(stores), RemoteLog(chains=(chain,)), offsets)).losses:
-        raise BackupError(f"an upload has not arrived intact, and will be repeated: {loss.reason}")

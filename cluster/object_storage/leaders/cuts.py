@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.leaders.compacted import has_erased_records
 from ottla.cluster.object_storage.messages import BackupError, CutStep
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -107,7 +108,7 @@ class LeaderCuts:
                 self._held.append(partition)
         async for identity, leader_epoch in in_slices(step.note):
             with self._skipping_errors(cut, identity):
-                self._note(cut, identity, leader_epoch)
+                self._note(cut, identity, leader_epoch, has_store=step.has_store)
         if step.awaits_markers:
             await self._until_markers(cut)
         return [(topic, number) for metadata in cut.stuck.values() for topic, number in metadata.partitions]
@@ -121,7 +122,7 @@ class LeaderCuts:
                 raise
             cut.uploaded.append((identity, None))
 
-    def _note(self, cut: Cut, identity: TopicIdPartition, leader_epoch: int) -> None:
+    def _note(self, cut: Cut, identity: TopicIdPartition, leader_epoch: int, *, has_store: bool) -> None:
         partition = self._node.replicas.partitions.get(identity)
         if leader_epoch == 0 and (partition is None or partition.leader_epoch < 0):
             # Its first leader is still creating the log. Clients that keep creating topics must not prevent backups.
@@ -136,6 +137,8 @@ class LeaderCuts:
         else:
             # Until its followers answer, a new leader must assume that all records of earlier epochs are committed.
             ends = partition.last_stable_offset, max(state.high_watermark, state.epoch_start_offset)
+            if not has_store and (partition.uploaded_offset < ends[1] or has_erased_records(partition)):
+                raise BackupError(f"{partition.name} cannot be uploaded")
             transactions, log_bytes = dict(partition.log.open_transactions), partition.log.size_bytes
             cut.pending[partition] = PartitionCut(start_offset, remote, leader_epoch, *ends, transactions, log_bytes)
 

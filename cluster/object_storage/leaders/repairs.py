@@ -11,6 +11,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore, ChunkPlace
+from ottla.cluster.object_storage.chains.lost_objects import LostObjects
 from ottla.cluster.object_storage.chains.object_format import Chunk
 from ottla.cluster.object_storage.chains.reading_back import read_back
 from ottla.cluster.object_storage.dependencies import StorageDependencies
@@ -35,6 +36,7 @@ class Repairs:
         self._chains = chains
         self._commits = commits
         self._uploader = uploader
+        self._lost_objects = LostObjects(node, chains.stores)
         self._scrub_interval_ms = -1
         self.next_scrub_ms = 0
         """Keeps the rate of all scrubs of this node."""
@@ -55,10 +57,14 @@ class Repairs:
         new = with_losses(old, losses)
         if new != old:
             await self._commits.commit_log(partition, epoch, old, new)
+        await self._lost_objects.note_losses(old.chains, losses, [loss.offsets for loss in old.losses])
 
     async def repair(self, partition: Partition, epoch: int) -> None:
         """Upload the first lost records again that the log has."""
-        await self._uploader.upload_again(partition, epoch, next(repairable_offsets(partition)))
+        remote, offsets = partition.remote, next(repairable_offsets(partition))
+        # Earlier restore points stay damaged, so this must not be left to a check that may have failed.
+        await self._lost_objects.note_losses(remote.chains, [Loss(offsets.start, offsets.stop)])
+        await self._uploader.upload_again(partition, epoch, offsets)
 
     def read_settings(self) -> None:
         """Look up once what `is_scrub_due` needs for each partition."""

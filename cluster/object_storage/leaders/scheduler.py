@@ -19,6 +19,7 @@ from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders import uploads
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
+from ottla.cluster.object_storage.leaders.compacted import has_erased_records
 from ottla.cluster.object_storage.leaders.cuts import LeaderCuts
 from ottla.cluster.object_storage.leaders.downloads import Downloader
 from ottla.cluster.object_storage.leaders.elections import Elections, has_lost_metadata
@@ -232,7 +233,7 @@ class LeaderScheduler:
         jobs = []
         if self._retention.freeable_offset(partition, remote.end_offset) > local.local_start_offset:
             # The topic was compacted before it became a tiered one.
-            jobs.append(Job.REPLACE if uploads.has_erased_records(partition) else Job.FREE)
+            jobs.append(Job.REPLACE if has_erased_records(partition) else Job.FREE)
         else:
             progress.checked = 0, 0
         if self._retention.has_expired_chunks(partition):

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
 from ottla.cluster.object_storage.chains.object_format import Chunk
-from ottla.cluster.object_storage.chains.reading_back import require_intact
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import TAIL, ObjectName, partition_folder
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
+from ottla.cluster.object_storage.leaders.compacted import compacted_offset, has_erased_records
 from ottla.cluster.object_storage.leaders.cuts import PartitionCut
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.replication.partition import Partition
@@ -83,13 +83,12 @@ class Uploader:
     async def commit_replacement(
         self, partition: Partition, epoch: int, old: RemoteLog, chain: ObjectChain, start_offset: int
     ) -> None:
-        """Let a new object take over the offsets from `start_offset` on, if it can be read back."""
-        await require_intact(self._chains.stores, chain, start_offset)
+        """Let a new object take over the offsets from `start_offset` on."""
         new = _without_losses(old.with_chain(chain), range(start_offset, chain.end_offset))
         await self._commits.commit_log(partition, epoch, old, new)
 
     async def replace_backup(self, partition: Partition, epoch: int, end_offset: int) -> None:
-        """Upload the whole local log again, at least up to `end_offset`, and use it once it was read back."""
+        """Upload the whole local log again, at least up to `end_offset`."""
         with partition.pause_compaction():
             await partition.log.until_compacted()
             old, is_unchanged = partition.remote, partition.log.unchanged()
@@ -97,7 +96,6 @@ class Uploader:
             local = range(partition.local_start_offset, max(end_offset, old.end_offset))
             for offsets in old.without_gaps(local):
                 chain = await self._upload_chain(partition, epoch, offsets)
-                await require_intact(self._chains.stores, chain, offsets.start)
                 new = _without_losses(new.with_chain(chain), offsets)
         if not is_unchanged():
             raise BackupError(f"{partition.name} has changed during its upload, which will be repeated")
@@ -210,17 +208,6 @@ class Uploader:
                 # Otherwise thousands of partitions would read their logs for a store that is down.
                 await asyncio.sleep(FAILURE_PAUSE_S)
                 raise
-
-
-def compacted_offset(partition: Partition) -> int:
-    """Return the offset before which compaction may have removed records from the log; 0 if there are none."""
-    offset = max(partition.log.compacted_offset, partition.log.purged_offset)
-    return offset if offset > partition.local_start_offset else 0
-
-
-def has_erased_records(partition: Partition) -> bool:
-    """Return whether the objects may have records that compaction has removed from the log."""
-    return bool(partition.remote.chains) and compacted_offset(partition) > partition.remote.compacted_offset
 
 
 def _with_epochs(log: RemoteLog, partition: Partition) -> RemoteLog:

@@ -27,6 +27,7 @@ from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.common.clock import wall_ms
 from ottla.errors import OttlaError
+from ottla.lab.object_store import end_frequent_listings
 from ottla.v1 import admin_pb2 as pb
 
 URL_KEY = "remote.storage.url"
@@ -62,6 +63,7 @@ class RestoreCheck:
     async def end_backups(self) -> None:
         """Verify the restore points that were written while clients were working, and write an intact last one."""
         history = History(self._recorder.events)
+        end_frequent_listings()
         async with Admin(self._source.grpc) as admin:
             try:
                 await admin.alter_configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_=NO_MORE_BACKUPS)
@@ -76,10 +78,11 @@ class RestoreCheck:
                 self._report(f"the backup does not work after the faults: {error!r}")
 
     def _awaits_new_point(self) -> bool:
-        return any(broker.image.last_restore_point.is_damaged for broker in self._source.cluster.brokers())
+        points = (broker.image.last_restore_point for broker in self._source.cluster.brokers())
+        return any(point.is_damaged or not point.is_listed(point.listed_ms, 0) for point in points)
 
     async def _repaired_point(self, admin: Admin) -> pb.RestorePoint:
-        """Wait for an intact restore point. The store loses only uploads, so the disks must have what it lacks."""
+        """Wait for an intact restore point. The store loses no last copy, so the disks must have what it lacks."""
         async with asyncio.timeout(TIMEOUT_S):
             while True:
                 point = await admin.create_restore_point(TIMEOUT_S)

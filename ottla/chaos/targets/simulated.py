@@ -156,6 +156,8 @@ class SimulatedTarget:
                 tasks.create_task(self.cluster.stores.misbehave())
             if self.cluster.options.damaging_store:
                 tasks.create_task(self.cluster.stores.damage_uploads())
+            if self.cluster.options.store_rollbacks:
+                tasks.create_task(self.cluster.stores.go_back_in_time())
             while self.cluster.options.cold_reads:
                 await asyncio.sleep(rng.uniform(0, 2))
                 rng.choice(self.cluster.nodes).disk.evict(rng.choice(COLD_READ_S))

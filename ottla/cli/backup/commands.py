@@ -10,6 +10,7 @@ from ottla.cli.backup import output
 from ottla.cli.records import milliseconds
 from ottla.cli.terminal import as_line, echo
 from ottla.cli.topic_sizes import human
+from ottla.common.clock import real_time
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -61,8 +62,8 @@ def show_status(
 ) -> None:
     """Show the last restore point, what is left of a restore, and what fails.
 
-    Exit code 1 if the cluster has no object store, a restore point is overdue or partial, objects are lost, or a node
-    reports a problem.
+    Exit code 0 only if the newest restore point is recent and complete, all its objects were read back after their
+    upload and were not missing in a recent listing of the store, and no node reports a problem.
     """
     status = common.ask(with_admin(bootstrap, lambda admin: admin.backup_status()))
     if wait:
@@ -73,6 +74,8 @@ def show_status(
         problems.append("the controller does not respond, so this may be outdated")
     if status.overdue:
         problems.append("a restore point is overdue")
+    if status.enabled and status.depends_on_source:
+        problems.append("the backup needs objects in another store: wait until they are copied, with --wait")
     if not status.enabled:
         problems.append("this cluster has no backup: set remote.storage.url (docs/guides/backup.md)")
     _fail_for(problems)
@@ -83,6 +86,8 @@ def _status_lines(status: pb.DescribeBackupResponse) -> Iterator[str]:
         last = output.exact_time(status.restore_point_ms) if status.restore_point_ms else "none yet"
         yield f"Object store: {status.url or 'hidden without ALTER on the cluster'}"
         yield f"Last restore point: {last} (one every {status.interval_ms / 1000:g} s)"
+        age_s = max(real_time.time() - status.listed_ms / 1000, 0)
+        yield f"Last listing of the store: {f'{age_s:.0f} s ago' if status.listed_ms else 'none yet'}"
         yield f"Uploaded records: {human(status.remote_bytes)}"
     if status.downloading_partitions:
         yield f"Restored partitions that do not serve yet: {status.downloading_partitions}"
@@ -124,7 +129,7 @@ def list_(
                 point.topics,
                 point.partitions,
                 human(point.size_bytes),
-                "partial" if point.incomplete_partitions else "complete",
+                output.point_state(point),
             )
             for point in reply.restore_points
         ]
@@ -139,13 +144,13 @@ def create(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Write a restore point now, for example before a risky change. Exit code 1 if it is partial."""
+    """Write a restore point now, for example before a risky change. Exit code 1 if it is partial or damaged."""
     timeout_s = common.duration_s(timeout)
     with common.waiting("uploading"):
         point = common.run(with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
     common.report(json, output.point_json(point), f"created {output.point_text(point)}")
-    if point.incomplete_partitions:
-        _fail_for(["`ottla backup status` names the partitions that are missing or older in it"])
+    if point.incomplete_partitions or point.damaged:
+        _fail_for(["`ottla backup status` names what it lacks"])
 
 
 @app.command()
@@ -210,6 +215,8 @@ def verify(
             return points[-1], await admin.verify_restore_point(points[-1].key, url, on_progress=advance)
 
     point, problems = common.run(with_admin(bootstrap, work))
-    facts = {"restore_point": output.point_json(point), "problems": problems}
+    # What was just read counts more than what was known: objects may have come back.
+    point.ClearField("damaged")
+    facts = {"restore_point": output.point_json(point) | {"damaged": bool(problems)}, "problems": problems}
     common.report(json, facts, f"{output.point_text(point)} is {'damaged' if problems else 'intact'}")
     _fail_for(problems)

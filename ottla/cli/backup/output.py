@@ -24,9 +24,14 @@ def exact_time(time_ms: int) -> str:
     return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"
 
 
+def point_state(point: pb.RestorePoint) -> str:
+    """Return the worst that is known about a restore point."""
+    return "damaged" if point.damaged else "partial" if point.incomplete_partitions else "complete"
+
+
 def point_text(point: pb.RestorePoint) -> str:
     """Describe a restore point within a sentence."""
-    kind = "partial restore point" if point.incomplete_partitions else "restore point"
+    kind = f"{point_state(point)} restore point".removeprefix("complete ")
     return (
         f"{kind} {exact_time(point.time_ms)} ({point.topics} topic{'s' * (point.topics != 1)}, "
         f"{point.partitions} partition{'s' * (point.partitions != 1)}, {human(point.size_bytes)})"
@@ -55,8 +60,10 @@ def loss_json(loss: pb.RemoteLoss) -> dict[str, Any]:
 
 def print_topics(points: Sequence[pb.RestorePoint]) -> None:
     """Show the topics that had one name."""
-    rows = [(point.topic_id, exact_time(point.time_ms), human(point.size_bytes)) for point in points]
-    common.print_lines(["TOPIC ID", "LAST RESTORE POINT", "SIZE"], rows)
+    rows = [
+        (point.topic_id, exact_time(point.time_ms), human(point.size_bytes), point_state(point)) for point in points
+    ]
+    common.print_lines(["TOPIC ID", "LAST RESTORE POINT", "SIZE", "STATE"], rows)
 
 
 def dependence_text(status: pb.DescribeBackupResponse) -> str:

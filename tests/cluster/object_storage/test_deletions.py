@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.backups.expiry import UsedOffsets, expired_points
-from ottla.cluster.object_storage.keys import ObjectName, RestorePoint
+from ottla.cluster.object_storage.keys import LostOffsets, ObjectName, RestorePoint
 from ottla.cluster.object_storage.leaders.retention_rules import RetentionRules
 from ottla.kraft.metadata.remote_changes import LOSSES_MAX, with_losses
 from ottla.kraft.metadata.remote_log import Loss, LossState, ManifestEntry, ObjectChain, RemoteLog, without
@@ -62,8 +62,11 @@ def test_a_new_chain_takes_over_exactly_its_offsets_and_no_needed_object_is_dele
     for part in log.chains:
         # The last object of a chain has the manifest that leads to the others.
         for offset in (*part.offsets, part.root.end_offset - 1):
-            assert used.is_needed(f"{part.folder}/{ObjectName(offset, offset + 1, 0, 1, '0')}") == (offset >= start)
-    assert not used.is_needed(f"other/{ObjectName(0, END, 0, 1, '0')}")
+            assert used.is_needed(f"{part.folder}/{ObjectName(offset, offset + 1, 0, 1, 1, '0', '0')}") == (
+                offset >= start
+            )
+            assert used.is_needed(LostOffsets("c", part.folder, offset, offset + 1, 1).key) == (offset >= start)
+    assert not used.is_needed(f"other/{ObjectName(0, END, 0, 1, 1, '0', '0')}")
 
 
 @given(st.lists(st.tuples(OFFSETS, st.sampled_from(LossState)), max_size=40))

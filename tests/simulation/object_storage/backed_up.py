@@ -141,7 +141,9 @@ class BackedUpCluster(TransactionCluster):
         await until(is_freed, LIMIT_S, f"the deletion of the segments before {offset}")
 
     async def back_up(self) -> RestorePoint:
-        return await self.broker.object_storage.create_restore_point(LIMIT_S)
+        point = (await self.broker.object_storage.create_restore_point(LIMIT_S)).restore_point
+        assert point is not None
+        return point
 
     async def restore(self, url: str = URL, **options: Any) -> StorageReply:
         return await retried(lambda: self.broker.object_storage.restore(Restore(url, **options), LIMIT_S))

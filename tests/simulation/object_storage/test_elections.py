@@ -213,7 +213,7 @@ async def test_retention_does_not_pass_local_records_whose_adopted_object_is_dam
         await cluster.configure({"local.retention.bytes": "1000000", "retention.ms": "90000"})
         cluster.stores.damage_rate = 1
         await operator.join(1, 2)
-        await until(lambda: cluster.replica().start_offset, LIMIT_S, "retention")
+        await until(lambda: cluster.replica().remote.start_offset, LIMIT_S, "retention")
         assert await cluster.read() == numbered(range(20, 22))
 
 
