@@ -1,12 +1,11 @@
-"""Decides whether a retry log may be deleted, from its records and the group's dead letters. Pure."""
+"""Decides whether a retry log may be deleted, from its records. Pure."""
 
 from enum import StrEnum
 
 from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL
 from ottla.records.record import Record
 from ottla.retries import topic_names
-from ottla.retries.core import dead_letter_records, retry_log_records
-from ottla.retries.core.dead_letter_records import DeadLetterDecision, DeadLetterRecord, DeadLetterVerdict
+from ottla.retries.core import retry_log_records
 from ottla.retries.core.retry_log_state import RetryLogState
 
 
@@ -14,7 +13,7 @@ class KeepReason(StrEnum):
     """Why a topic stays although its group no longer exists."""
 
     RECORDS_WAIT = "records wait in it for a retry"
-    DEAD_LETTERS_WAIT = "the group has dead letters that wait, and a redrive needs this topic"
+    HAS_DEAD_LETTERS = "the group has dead letters, and a redrive needs this topic"
     OTHER_RECORDS = "it has records that are not those of this group's retry log"
     NEVER_USED = "no member has written to it, so it may belong to somebody else"
     UNREADABLE = "it or the dead letters cannot be read now; it is checked again later"
@@ -66,31 +65,3 @@ class PartitionContents:
         if self._state.orphans or next(self._state.waiting(), None) is not None:
             return KeepReason.RECORDS_WAIT
         return None
-
-
-class DeadLetterContents:
-    """Reads a dead-letter topic like `DeadLetterIndex`, but needs only one byte for each record."""
-
-    def __init__(self) -> None:
-        self.read_to = 0
-        self._start = -1
-        self._waiting = bytearray()
-        """1 for each dead letter that waits, by its distance from the start."""
-
-    def read(self, record: Record) -> None:
-        """Apply the next record. Raises UnknownFormatError."""
-        self.read_to = record.offset + 1
-        if self._start < 0:
-            self._start = record.offset
-        self._waiting.extend(bytes(self.read_to - self._start - len(self._waiting)))
-        decoded = dead_letter_records.read(*record)
-        if isinstance(decoded, DeadLetterRecord):
-            self._waiting[-1] = 1
-        elif isinstance(decoded, DeadLetterDecision):
-            for number in decoded.about:
-                if self._start <= number < record.offset:
-                    self._waiting[number - self._start] = decoded.verdict is DeadLetterVerdict.EDITED
-
-    def keep_reason(self) -> KeepReason | None:
-        """Return why the group's retry logs must stay, or None."""
-        return KeepReason.DEAD_LETTERS_WAIT if 1 in self._waiting else None

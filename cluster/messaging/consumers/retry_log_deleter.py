@@ -22,12 +22,7 @@ from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_topics import CONFIGS
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
-from ottla.cluster.messaging.consumers.retry_log_contents import (
-    DeadLetterContents,
-    KeepReason,
-    PartitionContents,
-    usual_reason,
-)
+from ottla.cluster.messaging.consumers.retry_log_contents import KeepReason, PartitionContents, usual_reason
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.common.node_log import get_logger
@@ -257,25 +252,22 @@ class RetryLogDeleter:
 
 
 class _RetryLogReader:
-    """Reads a retry log and its group's dead letters, before and after the log is closed."""
+    """Reads a retry log before and after the log is closed."""
 
     def __init__(self, logs: NodeLogs, group: str, topic_id: UUID) -> None:
         self._logs = logs
         self._group = group
         self._topic_id = topic_id
-        self._dead_letters: dict[UUID, DeadLetterContents] = {}
-        """By the id of their topic, which may be recreated between two reads."""
         self.is_claimed = False
 
     async def keep_reason(self, image: MetadataImage) -> KeepReason | None:
-        """Read the whole log and the new dead letters, and return why the log must stay, or None."""
-        # A redrive is appended to the retry log before its dead letter stops waiting. So one of the two reads sees it.
-        topic = image.topics_by_name.get(topic_names.dead_letters(self._group))
-        if topic is not None:
-            dead_letters = self._dead_letters.setdefault(topic.topic_id, DeadLetterContents())
-            await _read_on(self._logs, topic.name, 0, dead_letters)
-            if reason := dead_letters.keep_reason():
-                return reason
+        """Read the whole log, and return why it must stay, or None."""
+        # Also if none waits: a client of 0.1.0 that has decided one would not notice that the log was recreated, and
+        # would write its next redrive under a claim that the new log does not have.
+        if (dead_letters := topic_names.dead_letters(self._group)) in image.topics_by_name:
+            _, end = await self._logs.offset_range(dead_letters, 0)
+            if end:
+                return KeepReason.HAS_DEAD_LETTERS
         retry_log = image.topics_by_id.get(self._topic_id)
         if retry_log is None:
             return KeepReason.NOT_CHECKED
@@ -292,21 +284,19 @@ class _RetryLogReader:
         return None
 
 
-async def _read_on(
-    logs: NodeLogs, topic: str, partition: int, contents: PartitionContents | DeadLetterContents, closed_at: int = -1
-) -> int:
+async def _read_on(logs: NodeLogs, topic: str, partition: int, contents: PartitionContents, closed_at: int = -1) -> int:
     """Read up to the present end of a partition, or its first record that is not Ottla's. Returns that end.
 
     Raises OttlaError.
     """
     start, end = await logs.offset_range(topic, partition, closed_at)
     yield_budget = YieldBudget()
-    contents.read_to = contents.read_to or start
+    contents.read_to = start
     while contents.read_to < end and (records := await logs.read(topic, partition, contents.read_to, READ_BYTES)):
         for record in records:
             await yield_budget.pause()
             contents.read(record)
-        if isinstance(contents, PartitionContents) and contents.has_other_records:
+        if contents.has_other_records:
             break
     return end
 

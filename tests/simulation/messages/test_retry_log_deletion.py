@@ -23,7 +23,6 @@ from ottla.cluster.messaging.consumers.retry_log_deleter import CLOSE_S, SEARCH_
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
-from ottla.dead_letters.errors import NotRedrivableError
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, snapshot_records
@@ -33,7 +32,6 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.retries import topic_names
-from ottla.retries.core.redrive import Redrive, RedrivenRecord
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read
 from ottla.retries.ports import NewRecord
 from ottla.v1 import messaging_pb2 as pb
@@ -227,14 +225,14 @@ async def test_a_log_with_a_waiting_record_stays_unchanged() -> None:
         assert await lab.marks() == marks
 
 
-async def test_a_log_stays_until_no_dead_letter_waits() -> None:
+async def test_a_log_stays_until_the_dead_letters_are_deleted() -> None:
     async with running() as lab:
         await lab.run_app(GIVE_UP)
-        assert (await lab.admin.delete_group(GROUP))[LOG] == KeepReason.DEAD_LETTERS_WAIT
         async with DeadLetters(GROUP, bootstrap=lab.bootstrap) as dead_letters:
             assert await dead_letters.discard(await dead_letters.find()) == 1
+        assert (await lab.admin.delete_group(GROUP))[LOG] == KeepReason.HAS_DEAD_LETTERS
+        await lab.admin.delete_topic(DEAD_LETTERS)
         await lab.until_deleted()
-        assert lab.exists(DEAD_LETTERS)
 
 
 async def test_topics_of_users_with_such_names_stay_unchanged() -> None:
@@ -379,28 +377,17 @@ async def test_the_next_coordinator_finishes_a_deletion(group: str, monkeypatch:
         await lab.until_deleted(topic_names.retry_log(group, TOPIC))
 
 
-async def test_a_log_that_is_being_deleted_refuses_a_redrive_of_any_client(monkeypatch: pytest.MonkeyPatch) -> None:
-    async with running() as lab, DeadLetters(GROUP, bootstrap=lab.bootstrap) as dead_letters:
-        await lab.run_app(GIVE_UP)
-        await dead_letters.discard([0])
+async def test_a_log_that_is_being_deleted_refuses_the_records_of_any_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running() as lab:
+        await lab.run_app()
         deletions = HeldDeletions(monkeypatch)
         await lab.admin.delete_group(GROUP)
         await until(lambda: deletions.requests, LIMIT_S, "the request to delete the log")
-        await dead_letters.edit(0, b"2")
-        # Like release 0.1.0, this names no topic id and writes under the latest claim.
-        claim = max(at for at, mark in enumerate(await lab.marks()) if mark.kind is RetryRecordType.CLAIM)
-        headers = RetryLogRecord(RetryRecordType.REDRIVE, claim).headers()
+        # Like a worker of 0.1.0 that has lost its partition, this names no topic id.
         with pytest.raises(ClientError, match="is being deleted"):
-            await lab.append(LOG, NewRecord(b"ann", Redrive(back=[RedrivenRecord(0, 0, 0)]).value(), headers))
-        with pytest.raises(ClientError, match="is being deleted"):
-            await dead_letters.redrive([0])
+            await lab.append(LOG, COPY)
         deletions.release()
         await lab.until_deleted()
-        with pytest.raises(NotRedrivableError, match="start one with a handler for orders"):
-            await dead_letters.redrive([0])
-        await lab.run_app()
-        assert await dead_letters.redrive([0]) == 1
-        await lab.run_app()
 
 
 async def test_a_recreated_log_refuses_the_records_for_its_predecessor() -> None:
