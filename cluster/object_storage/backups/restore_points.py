@@ -146,7 +146,9 @@ class RestorePoints:
             await node.controller.submit(CommitRestorePoint(restore_point=last))
             took_ms = node.clock.wall_ms() - time_ms
             log.info("restore point written", key=point.key, took_ms=took_ms, incomplete=last.incomplete or None)
-            await self._expire(url, point, previous.time_ms)
+            # Otherwise an older restore point may be the last intact one.
+            if not node.metadata.image.last_restore_point.is_damaged:
+                await self._expire(url, point, previous.time_ms)
             return point
 
     async def _check_nodes(self, url: str) -> None:

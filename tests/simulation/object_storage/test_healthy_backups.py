@@ -231,6 +231,22 @@ async def test_a_restore_point_is_intact_again_when_its_objects_are_back() -> No
         assert not any(await states(admin))
 
 
+async def test_no_restore_point_expires_while_the_newest_is_damaged() -> None:
+    async with backed_up_cluster() as cluster, Admin(connect_clients(cluster)) as admin:
+        await cluster.create(TIERED)
+        await cluster.fill(range(20))
+        intact = await cluster.back_up()
+        await cluster.fill(range(20, 40))
+        await cluster.until_remote(40)
+        cluster.lose_object(-1)
+        await cluster.configure({"backup.retention.ms": "0"}, None)
+        await cluster.back_up()
+        assert intact.key in [point.key for point in (await admin.restore_points()).restore_points]
+        await cluster.accept_losses()
+        await cluster.back_up()
+        assert await states(admin) == [False]
+
+
 async def test_the_note_of_a_loss_is_deleted_with_the_last_restore_point_that_needs_it() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})
