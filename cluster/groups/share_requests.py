@@ -20,6 +20,7 @@ class ShareHeartbeat(Struct, frozen=True):
 
     request: ShareGroupHeartbeatRequest
     client: MemberClient
+    principal: str
     may_initialize: bool
 
     @property
@@ -32,7 +33,9 @@ class ShareHeartbeat(Struct, frozen=True):
     ) -> GroupStep:
         """Pass the request to the group."""
         groups = coordinator.share_groups(self.key)
-        return groups.heartbeat(self.request, self.client, pending_reply, now, may_initialize=self.may_initialize)
+        return groups.heartbeat(
+            self.request, self.client, self.principal, pending_reply, now, may_initialize=self.may_initialize
+        )
 
 
 class BeginChange(Struct, frozen=True):
@@ -40,11 +43,13 @@ class BeginChange(Struct, frozen=True):
 
     key: str
     partitions: SharePartitions
+    principal: str
+    """It owns the group, if this creates it."""
 
     def decide(self, coordinator: Coordinator, pending_reply: PendingReply[None], _now: Timestamps) -> GroupStep:
         """Mark the partitions as initializing."""
         step = GroupStep().answer(pending_reply, None)
-        return coordinator.share_groups(self.key).begin_change(self.key, self.partitions, step)
+        return coordinator.share_groups(self.key).begin_change(self.key, self.partitions, self.principal, step)
 
 
 class StatesStored(Struct, frozen=True):

@@ -366,6 +366,7 @@ def grpc_services(
         users=broker.users,
         transactions=TransactionServices(broker.transaction_admin, broker.open_transactions, broker.clock),
         backups=BackupServices(broker.object_storage, broker.authorizer),
+        reached_share_limits=broker.shares.reached_limits,
     )
     groups = GrpcGroups(
         listener,

@@ -34,6 +34,7 @@ from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 
 LOADS_PER_STEP = 20
+REACHED_LIMITS_MAX = 10
 
 
 class BrokerParts(Protocol):
@@ -67,6 +68,7 @@ class ShareServices:
         access = ShareAccess(broker.authorizer, admin, lines)
         topic = CoordinatorTopic(InternalTopic(admin, SHARE_STATE_TOPIC), metadata, broker.leader_liveness)
         self.coordinators = ShareCoordinators(broker.replicas, broker.partitions, topic, admin, rpc, broker.clock, rng)
+        self._group_coordinators = broker.coordinators
         states = GroupStates(broker.coordinators, admin, broker.lease, rng)
         dependencies = LeaderDependencies(
             states=self.coordinators.states,
@@ -82,10 +84,16 @@ class ShareServices:
         self.leaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
         states.loads = self.leaders.loads
         broker.groups.delete_share_states = states.delete_all
-        self.groups = ShareGroupService(broker.coordinators, states, metadata, access, broker.groups.audit)
+        self.groups = ShareGroupService(broker.coordinators, states, metadata, access, broker.groups.audit, lines)
         self.fetch = ShareFetchService(
             self.leaders, broker.fetch, broker.partitions, metadata, access, settings, counters.traffic
         )
+
+    def reached_limits(self) -> list[str]:
+        """Return some reasons for which this broker's coordinators refuse new share groups or share-partitions."""
+        refusals = [shard.machine.groups.share.limit.refusals() for shard in self._group_coordinators.shards()]
+        refusals += [shard.machine.limit.refusals() for shard in self.coordinators.runtime.served()]
+        return sorted(set[str]().union(*refusals))[:REACHED_LIMITS_MAX]
 
     async def run_coordinators(self) -> None:
         """Run the share coordinators and the share-partitions until cancelled."""

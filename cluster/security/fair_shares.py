@@ -48,6 +48,10 @@ class FairShares(Generic[T]):
         items = self._items[owner] = self._items.pop(owner)
         return next(iter(items))
 
+    def all_owners(self) -> list[str]:
+        """Return the owners with items."""
+        return list(self._items)
+
     def all_items(self) -> list[T]:
         """Return the items of all owners."""
         return [item for items in self._items.values() for item in items]

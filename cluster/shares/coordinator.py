@@ -16,6 +16,7 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.shares.errors import FencedStateEpochError, TooManySharePartitionsError
+from ottla.cluster.shares.fair_limit import FairLimit
 from ottla.cluster.shares.records import SharePartitionKey, ShareSnapshot, ShareStateRecord, decode_record
 from ottla.kraft.metadata.config_engine import INT32_MAX
 
@@ -50,6 +51,8 @@ class ShareCoordinator:
 
     def __init__(self, rng: random.Random) -> None:
         self.snapshots: dict[SharePartitionKey, ShareSnapshot] = {}
+        self.limit = FairLimit[SharePartitionKey](STATES_MAX, "a share coordinator", "share-partitions")
+        """It also counts the states that are being created."""
         self._writing: set[SharePartitionKey] = set()
         self._undecoded: dict[bytes, bytes] = {}
         self._next_state_epoch = rng.randrange(INT32_MAX)
@@ -76,11 +79,10 @@ class ShareCoordinator:
         has_newer_leader = stored.snapshot and snapshot and stored.snapshot.leader_epoch > snapshot.leader_epoch
         if expected != stored.version or has_newer_leader:
             raise FencedStateEpochError(f"the state of {key.coordinator_key} has changed since it was read")
-        if stored.snapshot is None and snapshot is not None and len(self.snapshots) >= STATES_MAX:
-            raise TooManySharePartitionsError(
-                f"the share coordinator of {key.coordinator_key} stores {STATES_MAX} share-partitions, which is its "
-                "limit: delete unused share groups"
-            )
+        if stored.snapshot is None and snapshot is not None:
+            if refusal := self.limit.refusal(snapshot.owner):
+                raise TooManySharePartitionsError(f"share group {key.group_id} cannot start a partition, as {refusal}")
+            self.limit.count(key, snapshot.owner)
         return self._store([ShareStateRecord(key, snapshot)])
 
     def delete_topics(self, topic_ids: Collection[UUID]) -> ShareStep:
@@ -94,6 +96,9 @@ class ShareCoordinator:
 
         def end_write(_cause: object = None) -> ShareStep:
             self._writing.difference_update(keys)
+            for key in keys:
+                if key not in self.snapshots:
+                    self.limit.discard(key)
             return ShareStep()
 
         return ShareStep(records, on_commit=end_write, on_failure=end_write)
@@ -103,9 +108,11 @@ class ShareCoordinator:
         for key, snapshot in records:
             if snapshot is None:
                 self.snapshots.pop(key, None)
+                self.limit.discard(key)
                 self._next_state_epoch = (self._next_state_epoch + 1) % INT32_MAX
             else:
                 self.snapshots[key] = snapshot
+                self.limit.count(key, snapshot.owner)
 
     def read(self, key: bytes, value: bytes | None, _now: Timestamps) -> None:
         """Load one record. Only the last one of each key is decoded, in `read_all`."""
@@ -118,7 +125,7 @@ class ShareCoordinator:
         """Decode the loaded records in steps."""
         while self._undecoded:
             key, snapshot = decode_record(*self._undecoded.popitem())
-            self.snapshots[key] = snapshot
+            self.replay([ShareStateRecord(key, snapshot)])
             if len(self.snapshots) % STATES_PER_STEP == 0 or len(snapshot.batches) > STATES_PER_STEP:
                 yield
 

@@ -28,9 +28,9 @@ class FencedStateEpochError(OttlaError):
 
 
 class TooManySharePartitionsError(OttlaError):
-    """A share coordinator has no room for another share-partition."""
+    """A share coordinator has no room for another share-partition of a principal."""
 
-    code = ErrorCode.POLICY_VIOLATION
+    code = ErrorCode.GROUP_MAX_SIZE_REACHED
 
 
 class ShareSessionNotFoundError(OttlaError):

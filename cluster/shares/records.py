@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.security.caller import ANONYMOUS
 from ottla.common.formats import unknown_format
 from ottla.kraft.metadata.config_engine import INT32_MAX
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
@@ -33,11 +34,13 @@ _EPOCH = struct.Struct(">iq")
 class _TaggedFields(KafkaMessage):
     complete_count: int = -1
     epochs: bytes = b""
+    owner: str = ANONYMOUS
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("complete_count", "int32", 0, 0, tag=0),  # KIP-1226
-        # Kafka does not have this tag, and its tools skip it.
+        # Kafka does not have these tags, and its tools skip them.
         Field("epochs", "bytes", 0, 0, tag=100),
+        Field("owner", "string", 0, 0, tag=101),
     )
 
 
@@ -96,6 +99,8 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
     batches: Sequence[StateBatch] = ()
     epochs: Sequence[tuple[int, int]] = ()
     """The latest leader epochs of that leader's log, each with its first offset."""
+    owner: str = ANONYMOUS
+    """The principal that has created the group, for its part of the coordinator's limit."""
 
     @property
     def complete_count(self) -> int:
@@ -126,7 +131,9 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
         write_uvarint(value, len(self.batches) + 1)
         value += b"".join(starmap(_BATCH.pack, self.batches))
         tagged_fields = _TaggedFields(
-            complete_count=min(self.complete_count, INT32_MAX), epochs=b"".join(starmap(_EPOCH.pack, self.epochs))
+            complete_count=min(self.complete_count, INT32_MAX),
+            epochs=b"".join(starmap(_EPOCH.pack, self.epochs)),
+            owner=self.owner,
         )
         return bytes(value + encode(tagged_fields, 0, flexible=True))
 
@@ -162,8 +169,10 @@ def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSna
         batches_end = position + (count - 1) * _BATCH.size
         rows = _BATCH.iter_unpack(value[position:batches_end])
         batches = [StateBatch(first, last, DeliveryState(state), deliveries) for first, last, state, deliveries in rows]
-        epochs = list(_EPOCH.iter_unpack(decode(_TaggedFields, 0, True, memoryview(value)[batches_end:]).epochs))
-        snapshot = replace(ShareSnapshot(*_VALUE_START.unpack_from(value)[1:]), batches=batches, epochs=epochs)
+        tagged_fields = decode(_TaggedFields, 0, True, memoryview(value)[batches_end:])
+        epochs = list(_EPOCH.iter_unpack(tagged_fields.epochs))
+        snapshot = ShareSnapshot(*_VALUE_START.unpack_from(value)[1:])
+        snapshot = replace(snapshot, batches=batches, epochs=epochs, owner=tagged_fields.owner)
     except (WireError, struct.error, ValueError, IndexError) as error:
         raise CoordinatorNotAvailableError(f"a record of {SHARE_STATE_TOPIC} cannot be read: {error}") from None
     return SharePartitionKey(group_id, UUID(bytes=topic_id), partition), snapshot

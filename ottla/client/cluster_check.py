@@ -94,6 +94,8 @@ class _CheckAttempt:
                     problems += [loss.description for loss in backup.losses[:DAMAGE_MAX]] or backup.problems
             warnings = _stray_logs(stray_logs_in(responses))
             warnings += shared_host_warnings(cluster.brokers, placed_partitions(topics))
+            limits = sorted({reason for response in responses for reason in response.reached_share_limits})
+            warnings += [f"new share groups or their partitions are refused, as {reason}" for reason in limits]
             if problems:
                 return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)
             if TOPIC not in {topic.name for topic in topics}:

@@ -7,6 +7,7 @@ from typing import ClassVar
 from uuid import UUID
 
 from ottla.cluster.groups.records.consumer import TopicPartitions
+from ottla.cluster.security.caller import ANONYMOUS
 from ottla.wire.schema import Field, KafkaMessage
 
 
@@ -56,8 +57,14 @@ class ShareGroupMetadataValue(_Value):
     epoch: int = 0
     metadata_hash: int = 0
     """Unused: the group's record of its partitions shows which topics have changed."""
+    owner: str = ANONYMOUS
+    """Kafka does not have this tag, and its tools skip it."""
 
-    FIELDS: ClassVar[tuple[Field, ...]] = (Field("epoch", "int32", 0, 0), Field("metadata_hash", "int64", 0, 0))
+    FIELDS: ClassVar[tuple[Field, ...]] = (
+        Field("epoch", "int32", 0, 0),
+        Field("metadata_hash", "int64", 0, 0),
+        Field("owner", "string", 0, 0, tag=100),
+    )
 
 
 class ShareGroupCurrentMemberAssignmentKey(KafkaMessage):

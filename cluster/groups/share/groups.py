@@ -28,6 +28,7 @@ from ottla.cluster.groups.records.share import ShareGroupCurrentMemberAssignment
 from ottla.cluster.groups.settings import MEMBER_ID_PREFIX_MAX, MemberClient
 from ottla.cluster.groups.share.state import NEW_MEMBER, NO_GROUP, ShareGroupState, SharePartitions, changed_records
 from ottla.cluster.groups.step import GroupStep
+from ottla.cluster.shares.fair_limit import FairLimit
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.share_group_heartbeat import (
     Assignment,
@@ -71,6 +72,7 @@ class ShareGroups:
 
     def __init__(self, context: CoordinatorContext) -> None:
         self.groups: dict[str, ShareGroup] = {}
+        self.limit = FairLimit[str](GROUPS_MAX, "a group coordinator", "share groups")
         self._context = context
 
     def owns_key(self, key: Key) -> bool:
@@ -86,6 +88,7 @@ class ShareGroups:
         """Start serving. Members get a full session timeout to send a heartbeat."""
         self.groups = {group_id: group for group_id, group in self.groups.items() if group.committed.epoch}
         for group_id, group in self.groups.items():
+            self.limit.count(group_id, group.committed.owner)
             for member_id in group.committed.members:
                 self._renew_session(group_id, member_id, now)
 
@@ -93,16 +96,20 @@ class ShareGroups:
         timeout_ms = self._context.settings.share_settings(group_id).session_timeout_ms
         self.groups[group_id].sessions.renew_session(member_id, now.now_ms + timeout_ms)
 
-    def current(self, group_id: str, *, may_create: bool = False) -> ShareGroupState:
-        """Return the state on which a request is decided. Raises GroupIdNotFoundError, GroupMaxSizeReachedError."""
+    def current(self, group_id: str, *, creator: str | None = None) -> ShareGroupState:
+        """Return the state on which a request is decided. Raises GroupIdNotFoundError, GroupMaxSizeReachedError.
+
+        Args:
+            creator: The principal for which the request creates the group if it does not exist.
+        """
         state = self.groups[group_id].current if group_id in self.groups else NO_GROUP
-        if not state.epoch and not may_create:
+        if state.epoch:
+            return state
+        if creator is None:
             raise GroupIdNotFoundError(f"there is no share group {group_id}")
-        if not state.epoch and len(self.groups) >= GROUPS_MAX:
-            raise GroupMaxSizeReachedError(
-                f"the coordinator of {group_id} has {GROUPS_MAX} share groups, which is its limit: delete unused ones"
-            )
-        return state
+        if refusal := self.limit.refusal(creator):
+            raise GroupMaxSizeReachedError(f"share group {group_id} cannot be created, as {refusal}")
+        return ShareGroupState(owner=creator)
 
     def store(self, group_id: str, state: ShareGroupState, step: GroupStep) -> GroupStep:
         """Make a state the current one. The step's answers wait until it is committed, as all before it are."""
@@ -123,11 +130,14 @@ class ShareGroups:
                 group.checked_topics = None
             if not group.pending:
                 group.sessions.forget_others(group.committed.members)
+                self.limit.count(group_id, group.committed.owner)
                 if not group.committed.epoch:
                     del self.groups[group_id]
+                    self.limit.discard(group_id)
             return GroupStep()
 
         self.groups[group_id] = group
+        self.limit.count(group_id, state.owner)
         group.pending.append((step, state))
         step.on_commit = step.on_failure = end_write
         return step
@@ -136,6 +146,7 @@ class ShareGroups:
         self,
         request: ShareGroupHeartbeatRequest,
         client: MemberClient,
+        principal: str,
         pending_reply: PendingReply[HeartbeatAnswer],
         now: Timestamps,
         *,
@@ -147,7 +158,7 @@ class ShareGroups:
         """
         _check_heartbeat(request)
         group_id, member_id = request.group_id, request.member_id
-        state = self.current(group_id, may_create=request.member_epoch == JOINING)
+        state = self.current(group_id, creator=principal if request.member_epoch == JOINING else None)
         self._check_member(state, request)
         if request.member_epoch == LEAVING:
             response = ShareGroupHeartbeatResponse(member_id=member_id, member_epoch=LEAVING)
@@ -221,12 +232,12 @@ class ShareGroups:
             )
         return response
 
-    def begin_change(self, group_id: str, partitions: SharePartitions, step: GroupStep) -> GroupStep:
+    def begin_change(self, group_id: str, partitions: SharePartitions, principal: str, step: GroupStep) -> GroupStep:
         """Make partitions initializing, so that no member gets them while their states are reset or deleted.
 
         This creates the group if it does not exist. Raises NonEmptyGroupError.
         """
-        state = self.current(group_id, may_create=True)
+        state = self.current(group_id, creator=principal)
         _check_empty(group_id, state)
         topics = self._context.topics
         state = state.following(topics, set(filter(None, map(topics.name, partitions))))

@@ -12,6 +12,7 @@ from ottla.cluster.groups.records import share as stored
 from ottla.cluster.groups.records.consumer import TopicPartitions
 from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.topics import TopicsSnapshot
+from ottla.cluster.security.caller import ANONYMOUS
 
 ASSIGNOR = "simple"
 DELETED_TOPICS_MAX = 1_000
@@ -52,6 +53,8 @@ class ShareGroupState(Struct, frozen=True):
     epoch: int = 0
     members: Mapping[str, ShareMember] = {}
     topics: Mapping[UUID, GroupTopic] = {}
+    owner: str = ANONYMOUS
+    """The principal that has created it. The group and its states count against that principal's part of the limits."""
 
     @property
     def phase(self) -> str:
@@ -66,18 +69,18 @@ class ShareGroupState(Struct, frozen=True):
         """Return the state with a new or changed member."""
         old = self.members.get(member_id)
         is_same = old and old.subscription.subscribed_topic_names == member.subscription.subscribed_topic_names
-        return ShareGroupState(self.epoch + (not is_same), {**self.members, member_id: member}, self.topics)
+        return replace(self, epoch=self.epoch + (not is_same), members={**self.members, member_id: member})
 
     def without_members(self, member_ids: Iterable[str]) -> "ShareGroupState":
         """Return the state without some members."""
         members = dict(self.members)
         for member_id in member_ids:
             del members[member_id]
-        return ShareGroupState(self.epoch + 1, members, self.topics)
+        return replace(self, epoch=self.epoch + 1, members=members)
 
     def with_topics(self, topics: Mapping[UUID, GroupTopic]) -> "ShareGroupState":
         """Return the state with other share-partitions."""
-        return self if topics == self.topics else ShareGroupState(self.epoch + 1, self.members, topics)
+        return self if topics == self.topics else replace(self, epoch=self.epoch + 1, topics=topics)
 
     def following(self, existing: TopicsSnapshot, names: Collection[str]) -> "ShareGroupState":
         """Return the state with all partitions of the named topics, and without those of deleted topics.
@@ -152,7 +155,8 @@ class ShareGroupState(Struct, frozen=True):
         """Return the state after a stored record."""
         key, value = record
         if isinstance(key, stored.ShareGroupMetadataKey):
-            return replace(self, epoch=value.epoch if isinstance(value, stored.ShareGroupMetadataValue) else 0)
+            metadata = value if isinstance(value, stored.ShareGroupMetadataValue) else stored.ShareGroupMetadataValue()
+            return replace(self, epoch=metadata.epoch, owner=metadata.owner)
         if isinstance(key, stored.ShareGroupStatePartitionMetadataKey):
             assert value is None or isinstance(value, stored.ShareGroupStatePartitionMetadataValue)
             return replace(self, topics={} if value is None else _decoded_topics(value))
@@ -182,7 +186,7 @@ def changed_records(group_id: str, old: ShareGroupState, new: ShareGroupState) -
     if new.topics != old.topics:
         yield GroupRecord(stored.ShareGroupStatePartitionMetadataKey(group=group_id), _encoded_topics(new.topics))
     if new.epoch != old.epoch:
-        value = stored.ShareGroupMetadataValue(epoch=new.epoch) if new.epoch else None
+        value = stored.ShareGroupMetadataValue(epoch=new.epoch, owner=new.owner) if new.epoch else None
         yield GroupRecord(stored.ShareGroupMetadataKey(group=group_id), value)
 
 

@@ -1,5 +1,6 @@
 """AdminService of ottla.v1: translates between protobuf and the services, which contain the logic."""
 
+from collections.abc import Callable
 from itertools import islice
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
@@ -46,10 +47,12 @@ class GrpcAdmin(GrpcBackups):
         users: ScramUserService,
         transactions: TransactionServices,
         backups: BackupServices,
+        reached_share_limits: Callable[[], list[str]],
     ) -> None:
         super().__init__(listener, admin, quotas, acls, users)
         self._transactions = transactions
         self._backups = backups
+        self._reached_share_limits = reached_share_limits
         self._log_dir = log_dir
         self._node_id = node_id
         self._quorum = quorum
@@ -200,6 +203,7 @@ class GrpcAdmin(GrpcBackups):
             stray_logs=await map_in_pieces(await self._log_dir.stray_logs(), _stray_log),
             damaged_ranges=map(_damaged_range, islice(self._log_dir.repairs.reports(), DAMAGED_RANGES_MAX)),
             unreadable_logs=self._log_dir.repairs.unreadable_logs().values(),
+            reached_share_limits=self._reached_share_limits(),
         )
 
     async def Scrub(self, request: pb.ScrubRequest, _context: Context) -> pb.ScrubResponse:

@@ -11,18 +11,21 @@ from contextlib import suppress
 from uuid import UUID
 from weakref import WeakValueDictionary
 
+from msgspec.structs import replace
+
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.groups.share.state import SharePartitions
+from ottla.cluster.groups.share.state import NO_GROUP, SharePartitions
 from ottla.cluster.groups.share_requests import BeginChange, StatesDeleted, StatesStored
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.rpc import RpcEndpoint
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.shares.leader import WRITE_TIMEOUT_S
 from ottla.cluster.services.shares.messages import Action, AskIntent, Intent, LoadSharePartition, SharePartitionOffsets
+from ottla.cluster.shares.errors import TooManySharePartitionsError
 from ottla.cluster.shares.records import SharePartitionKey
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
@@ -60,15 +63,19 @@ class GroupStates:
         await self._lease.confirm_roles()
         shard = self._coordinators.shard(key.group_id)
         group = shard.require_loaded().groups.share.groups.get(key.group_id)
+        state = NO_GROUP if group is None else group.committed
         if key in self._changes and self._changes[key][0] is shard:
-            return self._changes[key][1]
-        topic = None if group is None else group.committed.topics.get(key.topic_id)
-        if topic is not None and key.partition in topic.initialized:
-            return Intent(Action.RESUME)
-        return Intent(Action.INITIALIZE if topic is not None and key.partition in topic.initializing else Action.REFUSE)
+            return replace(self._changes[key][1], owner=state.owner)
+        topic = state.topics.get(key.topic_id)
+        if topic is None or not (key.partition in topic.initialized or key.partition in topic.initializing):
+            return Intent(Action.REFUSE)
+        return Intent(Action.RESUME if key.partition in topic.initialized else Action.INITIALIZE, owner=state.owner)
 
     async def initialize(self, shard: GroupShard, group_id: str, partitions: SharePartitions) -> None:
-        """Store the start offsets of as many of these partitions as is possible in a moment."""
+        """Store the start offsets of as many of these partitions as is possible in a moment.
+
+        Raises TooManySharePartitionsError, which no repetition ends.
+        """
         results: Results = {}
         lock = self._locks.setdefault(group_id, asyncio.Lock())
         try:
@@ -91,6 +98,9 @@ class GroupStates:
             await shard.call_within(StatesStored(group_id, _succeeded(results)), WRITE_TIMEOUT_S)
         finally:
             lock.release()
+        for result in results.values():
+            if isinstance(result, OttlaError) and result.code is TooManySharePartitionsError.code:
+                raise TooManySharePartitionsError(str(result))
 
     async def describe(self, keys: Collection[SharePartitionKey]) -> Results:
         """Return the progress in initialized partitions, as their leaders report it."""
@@ -98,11 +108,11 @@ class GroupStates:
         await self._load(keys, results, has_change=False)
         return results
 
-    async def reset(self, group_id: str, offsets: Mapping[SharePartitionKey, int]) -> Results:
+    async def reset(self, group_id: str, principal: str, offsets: Mapping[SharePartitionKey, int]) -> Results:
         """Set start offsets, and forget what was delivered. Raises NonEmptyGroupError, and other CoordinatorErrors."""
         shard = self._coordinators.shard(group_id)
         async with self._locks.setdefault(group_id, asyncio.Lock()):
-            await shard.call_within(BeginChange(group_id, _by_topic(offsets)), WRITE_TIMEOUT_S)
+            await shard.call_within(BeginChange(group_id, _by_topic(offsets), principal), WRITE_TIMEOUT_S)
             results = await self._change(shard, {key: Intent(Action.RESET, offsets[key]) for key in offsets})
             if stored := _succeeded(results):
                 await shard.call_within(StatesStored(group_id, stored), WRITE_TIMEOUT_S)
@@ -115,13 +125,13 @@ class GroupStates:
         """
         shard = self._coordinators.shard(group_id)
         async with self._locks.setdefault(group_id, asyncio.Lock()):
-            topics = shard.require_loaded().share_groups(group_id).current(group_id).topics
-            topics = {key: topic for key, topic in topics.items() if topic_ids is None or key in topic_ids}
+            state = shard.require_loaded().share_groups(group_id).current(group_id)
+            topics = {key: topic for key, topic in state.topics.items() if topic_ids is None or key in topic_ids}
             partitions = {topic_id: topic.partitions for topic_id, topic in topics.items()}
             initialized = keys_of(group_id, {topic_id: topic.initialized for topic_id, topic in topics.items()})
             self.deleting.add(group_id)
             try:
-                await shard.call_within(BeginChange(group_id, partitions), WRITE_TIMEOUT_S)
+                await shard.call_within(BeginChange(group_id, partitions, state.owner), WRITE_TIMEOUT_S)
                 # A partition without a leader is found before anything is deleted.
                 if not (errors := self._failed_topics(await self.describe(initialized))):
                     intents = dict.fromkeys(keys_of(group_id, partitions), Intent(Action.DELETE))

@@ -1,16 +1,22 @@
 """Share groups for their members and administrators: authorizes and checks requests to the group's coordinator."""
 
-from collections.abc import Iterable, Mapping, Sequence
+import logging
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+
+from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.groups.consumer.reconciliation import LEAVING
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.groups.errors import GroupIdNotFoundError, InvalidGroupRequestError
+from ottla.cluster.groups.errors import GroupIdNotFoundError, GroupMaxSizeReachedError, InvalidGroupRequestError
 from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.share.state import NO_GROUP, ShareGroupState
 from ottla.cluster.groups.share_requests import ShareHeartbeat
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.security.audit.events import AuditKind
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import RequestAccess
@@ -20,6 +26,7 @@ from ottla.cluster.services.group_audit import GroupAudit
 from ottla.cluster.services.shares.access import ShareAccess
 from ottla.cluster.services.shares.group_states import GroupStates, keys_of
 from ottla.cluster.services.shares.messages import SharePartitionOffsets
+from ottla.cluster.shares.errors import TooManySharePartitionsError
 from ottla.cluster.shares.records import SharePartitionKey
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import TopicImage
@@ -40,12 +47,14 @@ class ShareGroupService:
         metadata: Metadata,
         access: ShareAccess,
         audit: GroupAudit,
+        lines: RateLimitedLogger,
     ) -> None:
         self._coordinators = coordinators
         self._states = states
         self._metadata = metadata
         self._access = access
         self._audit = audit
+        self._lines = lines
 
     def rights(self, caller: Caller, request: str) -> RequestAccess:
         """Return the caller's rights for a row in the table of required rights."""
@@ -67,12 +76,27 @@ class ShareGroupService:
                 f"offsets of share group {request.group_id} are being deleted: try again"
             )
         shard = self._coordinators.shard(request.group_id)
-        answer = await shard.call(ShareHeartbeat(request, client, may_initialize=True))
+        heartbeat = ShareHeartbeat(request, client, caller.principal, may_initialize=False)
+        with self._logging_refusals(request.group_id):
+            answer = await shard.call(replace(heartbeat, may_initialize=True))
         if not isinstance(answer, ShareGroupHeartbeatResponse):
-            await self._states.initialize(shard, request.group_id, answer)
-            answer = await shard.call(ShareHeartbeat(request, client, may_initialize=False))
+            try:
+                await self._states.initialize(shard, request.group_id, answer)
+            except TooManySharePartitionsError:
+                # The client gives up, and a group with a member could not be deleted.
+                await shard.call(replace(heartbeat, request=replace(request, member_epoch=LEAVING)))
+                raise
+            answer = await shard.call(heartbeat)
         assert isinstance(answer, ShareGroupHeartbeatResponse)
         return answer
+
+    @contextmanager
+    def _logging_refusals(self, group_id: str) -> Iterator[None]:
+        try:
+            yield
+        except GroupMaxSizeReachedError as error:
+            self._lines.write(logging.WARNING, "share group refused", group=group_id, reason=str(error))
+            raise
 
     def _committed(self, group_id: str) -> ShareGroupState:
         group = self._coordinators.shard(group_id).require_loaded().groups.share.groups.get(group_id)
@@ -148,8 +172,8 @@ class ShareGroupService:
         detail = ", ".join(
             f"{name}-{index} to {offsets[OffsetPartition(name, index)]}" for name, index in known.values()
         )
-        with self._audit.changing(AuditKind.OFFSETS_RESET, caller, group_id, detail):
-            results = await self._states.reset(group_id, {key: offsets[known[key]] for key in known})
+        with self._audit.changing(AuditKind.OFFSETS_RESET, caller, group_id, detail), self._logging_refusals(group_id):
+            results = await self._states.reset(group_id, caller.principal, {key: offsets[known[key]] for key in known})
         return errors | {known[key]: result for key, result in results.items() if isinstance(result, OttlaError)}
 
     async def delete_offsets(self, caller: Caller, group_id: str, names: Sequence[str]) -> dict[str, OttlaError | None]:

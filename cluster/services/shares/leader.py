@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -23,7 +22,7 @@ from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.cluster.services.shares.messages import Action, AskIntent, Intent, SharePartitionOffsets
 from ottla.cluster.shares.coordinator import ReadState, StateVersion, StoredState, WriteState
-from ottla.cluster.shares.errors import UnknownSharePartitionError
+from ottla.cluster.shares.errors import TooManySharePartitionsError, UnknownSharePartitionError
 from ottla.cluster.shares.partition import InFlight, SharePartition
 from ottla.cluster.shares.records import SharePartitionKey, ShareSnapshot
 from ottla.common.callbacks import Callbacks
@@ -163,6 +162,8 @@ class SharePartitionLeader:
         if isinstance(error, OttlaError) and error.code is ErrorCode.FENCED_STATE_EPOCH:
             return NotLeaderOrFollowerError(f"another leader of {self.partition.name} has changed the state: {error}")
         self._log(logging.WARNING, "share-partition not available", reason=str(error))
+        if isinstance(error, OttlaError) and error.code is TooManySharePartitionsError.code:
+            return error
         return CoordinatorNotAvailableError(f"group {self.key.group_id} cannot use {self.partition.name}: {error}")
 
     def _unknown(self) -> UnknownSharePartitionError:
@@ -194,8 +195,10 @@ class SharePartitionLeader:
                 snapshot = self._without_lost_records(snapshot)
             records = SharePartition(self._settings, snapshot.start_offset, snapshot.batches)
         records.log_start_moved(self.partition.start_offset)
-        created_wall_ms = node.clock.wall_ms() if snapshot is None else snapshot.created_wall_ms
-        write, _ = self._write_request(records, state.version, created_wall_ms, self._epochs().entries()[-EPOCHS_MAX:])
+        if snapshot is None:
+            state_epoch, snapshot_epoch = state.version
+            snapshot = ShareSnapshot(snapshot_epoch, state_epoch, -1, -1, node.clock.wall_ms(), -1, owner=intent.owner)
+        write, _ = self._write_request(records, replace(snapshot, epochs=self._epochs().entries()[-EPOCHS_MAX:]))
         await node.states.call_target(write, WRITE_TIMEOUT_S)
         self._records, self._stored = records, write.snapshot
 
@@ -269,30 +272,25 @@ class SharePartitionLeader:
         if (offset := records.next_offset()) is not None and offset < self.partition.high_watermark:
             self.on_change.run()
 
-    def _write_request(
-        self, records: SharePartition, version: StateVersion, created_wall_ms: int, epochs: Sequence[tuple[int, int]]
-    ) -> tuple[WriteState, list[InFlight]]:
+    def _write_request(self, records: SharePartition, previous: ShareSnapshot) -> tuple[WriteState, list[InFlight]]:
         batches, over_limit = records.take_state()
-        state_epoch, snapshot_epoch = version.successor()
-        snapshot = ShareSnapshot(
-            snapshot_epoch,
-            state_epoch,
-            self.leader_epoch,
-            records.start_offset,
-            created_wall_ms,
-            self._node.clock.wall_ms(),
-            batches,
-            epochs,
+        version = StateVersion(previous.state_epoch, previous.snapshot_epoch)
+        snapshot = replace(
+            previous,
+            snapshot_epoch=version.successor().snapshot_epoch,
+            leader_epoch=self.leader_epoch,
+            start_offset=records.start_offset,
+            written_wall_ms=self._node.clock.wall_ms(),
+            batches=batches,
         )
         return WriteState(self.key, version, snapshot), over_limit
 
     async def _write(self, records: SharePartition) -> None:
         """Repeat one write until it succeeds. Raises FencedStateEpochError and other errors that are permanent."""
         assert self._stored is not None
-        version = StateVersion(self._stored.state_epoch, self._stored.snapshot_epoch)
         self._current_write, self._next_write = self.store(), None
         self._write_began_ms = self._node.clock.now_ms()
-        write, over_limit = self._write_request(records, version, self._stored.created_wall_ms, self._stored.epochs)
+        write, over_limit = self._write_request(records, self._stored)
         self._offer(records)
         while self._stored is not write.snapshot:
             try:

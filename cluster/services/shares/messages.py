@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
-from ottla.cluster.security.caller import THIS_BROKER, Caller
+from ottla.cluster.security.caller import ANONYMOUS, THIS_BROKER, Caller
 from ottla.cluster.shares.coordinator import ReadState, StoredState, WriteState
 from ottla.cluster.shares.records import SharePartitionKey
 
@@ -69,6 +69,8 @@ class Intent(Struct, frozen=True, array_like=True):
     action: Action
     start_offset: int = -1
     """The offset of a reset; -1 applies `share.auto.offset.reset`."""
+    owner: str = ANONYMOUS
+    """The principal that has created the group."""
 
 
 SHARE_STATE: RpcMethod[ReadState | WriteState, StoredState] = RpcMethod(

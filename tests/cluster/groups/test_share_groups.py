@@ -34,11 +34,12 @@ class Harness:
         self.coordinator = Coordinator(GroupSettings(share_max_size=3), random.Random(1))
         self.log: list[GroupRecord] = []
 
-    def decide(self, member_id: str, epoch: int = 0) -> GroupStep:
+    def decide(self, member_id: str, epoch: int = 0, group_id: str = "g", principal: str = "User:app") -> GroupStep:
         request = ShareGroupHeartbeatRequest(
-            group_id="g", member_id=member_id, member_epoch=epoch, subscribed_topic_names=None if epoch else ("t",)
+            group_id=group_id, member_id=member_id, member_epoch=epoch, subscribed_topic_names=None if epoch else ("t",)
         )
-        return ShareHeartbeat(request, MemberClient("c", "/h"), False).decide(self.coordinator, PendingReply(1), NOW)
+        heartbeat = ShareHeartbeat(request, MemberClient("c", "/h"), principal, False)
+        return heartbeat.decide(self.coordinator, PendingReply(1), NOW)
 
     def commit(self, step: GroupStep) -> Any:
         self.log += step.records
@@ -133,3 +134,19 @@ def test_a_group_remembers_only_the_latest_deleted_topics(monkeypatch: pytest.Mo
     state = ShareGroupState(1, {}, {UUID(int=number): topic for number, topic in enumerate(topics)})
     state = state.following(TopicsSnapshot({}), {"subscribed"})
     assert list(state.topics.values()) == [GroupTopic("latest"), GroupTopic("subscribed")]
+
+
+def test_one_principal_gets_half_of_the_room_for_groups(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(groups, "GROUPS_MAX", 4)
+    harness = Harness()
+    harness.heartbeat("a")
+    pending = harness.decide("a", group_id="second")
+    with pytest.raises(GroupMaxSizeReachedError, match=r"User:app has its part.*`ottla groups delete`"):
+        harness.decide("a", group_id="third")
+    harness.commit(pending)
+    harness.coordinator = harness.successor()
+    harness.commit(harness.decide("a", group_id="other", principal="User:other"))
+    harness.heartbeat("a", -1)
+    assert len(harness.coordinator.groups.share.limit.refusals()) == 2
+    harness.commit(harness.coordinator.delete_group("g"))
+    assert not harness.coordinator.groups.share.limit.refusals()

@@ -4,6 +4,7 @@ import random
 from uuid import UUID
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.timestamps import Timestamps
@@ -119,3 +120,23 @@ def test_a_record_of_a_newer_release_or_with_damage_stops_the_load() -> None:
         decode_record(key, b"\0\1" + value[2:])
     with pytest.raises(CoordinatorNotAvailableError, match="cannot be read"):
         decode_record(key, value[:50])
+
+
+def test_one_principal_gets_half_of_the_room_including_its_writes_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "STATES_MAX", 4)
+    harness = Harness()
+    absent = harness.version
+    snapshot = replace(successor(absent), owner="User:app")
+    harness.write(absent, snapshot)
+    step = harness.coordinator.write(KEY._replace(partition=4), absent, snapshot)
+    with pytest.raises(TooManySharePartitionsError, match="User:app has its part"):
+        harness.write(absent, snapshot, KEY._replace(partition=5))
+    assert step.on_failure is not None
+    step.on_failure(CoordinatorNotAvailableError())
+    harness.write(absent, snapshot, KEY._replace(partition=5))
+    loaded = ShareCoordinator(random.Random(2))
+    for record in harness.log:
+        loaded.read(*record.encoded(), Timestamps(0, 0))
+    list(loaded.read_all())
+    assert loaded.limit.refusal("User:app")
+    assert not loaded.limit.refusal("User:other")

@@ -152,6 +152,7 @@ MENTIONED = {
     "ottla cluster raise-level",
     "ottla simulate",
     "ottla dead-letters list",
+    "ottla groups delete",
     "ottla groups describe --members",
     "ottla groups reset-offsets",
     "ottla local",

@@ -136,6 +136,7 @@ async def share_cluster(
     seed: int = 1,
     configs: Mapping[str, str] | None = None,
     stores: SimObjectStores | None = None,
+    state_partitions: int = 3,
     **settings: Any,
 ) -> AsyncIterator[ShareCluster]:
     """Start three nodes. With `stores` they have backups, and with 0 partitions they have no topic."""
@@ -148,7 +149,7 @@ async def share_cluster(
         "min.insync.replicas": "2",
         "offsets.topic.num.partitions": "1",
         "transaction.state.log.num.partitions": "1",
-        "share.coordinator.state.topic.num.partitions": "3",
+        "share.coordinator.state.topic.num.partitions": str(state_partitions),
         "auto.leader.rebalance.enable": "false",
     }
     cluster.start_all()

@@ -1,10 +1,12 @@
 """What an operator sees of share groups, and how `ottla groups` changes them."""
 
 import asyncio
+import re
 from argparse import Namespace
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, cast
+from unittest.mock import patch
 
 import grpc.aio
 import pytest
@@ -16,6 +18,7 @@ from ottla.cli.kafka import groups as kafka_tool
 from ottla.cli.kafka.entities import GROUPS, Entities
 from ottla.cli.reset_offsets import RequestedReset, moves
 from ottla.client.channels import CHANNELS
+from ottla.client.cluster_check import check_cluster
 from ottla.client.errors import BrokerError, ClientError
 from ottla.client.group_diagnosis import diagnose
 from ottla.client.group_survey import survey
@@ -23,15 +26,18 @@ from ottla.client.offset_reset import Scenario
 from ottla.cluster.console.views import state_survey
 from ottla.cluster.console.views.group_responses import GroupLagDetail
 from ottla.cluster.console.views.state_sources import StateSources
+from ottla.cluster.groups.settings import MemberClient
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.metrics import exporter_names, kafka_names, reports
 from ottla.cluster.node.node_sampling import observe_broker
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.services.shares import leader
 from ottla.cluster.shares.errors import UnknownSharePartitionError
-from ottla.errors import ErrorCode
-from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from ottla.lab.sim_cluster import until
 from ottla.v1 import admin_pb2, groups_pb2, messaging_pb2, messaging_pb2_grpc
+from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from tests.simulation.brokers import TOPIC
 from tests.simulation.shares.clients import ACCEPT, GROUP, RELEASE, RawShareConsumer, ShareCluster, share_cluster
 from tests.support.callers import ANYBODY
@@ -286,3 +292,39 @@ async def test_the_console_joins_the_reports_of_all_coordinators(monkeypatch: py
         assert not await consumer.acknowledge(ACCEPT, 2)
         summary = (await shown()).summary
         assert (summary.lag, summary.stuck) == (6, False), "an acknowledgement after the start offset is progress"
+
+
+@pytest.mark.parametrize("limit", ["shares.coordinator.STATES_MAX", "groups.share.groups.GROUPS_MAX"])
+async def test_a_principal_cannot_use_up_a_limit_and_everybody_learns_of_the_refusal(
+    limit: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def join(principal: str, group_id: str, epoch: int = 0) -> ShareGroupHeartbeatResponse:
+        request = ShareGroupHeartbeatRequest(
+            group_id=group_id, member_id="a", member_epoch=epoch, subscribed_topic_names=(TOPIC,)
+        )
+        service = cluster.leader(OFFSETS_TOPIC).shares.groups
+        return await service.heartbeat(ANYBODY._replace(principal=principal), request, MemberClient("c", "/h"))
+
+    monkeypatch.setattr(f"ottla.cluster.{limit}", 5)
+    async with share_cluster(state_partitions=1) as cluster:
+        CHANNELS.set(cluster.channels)
+        await RawShareConsumer(cluster).join()
+        for group_id in ("first", "second"):
+            await join("User:greedy", group_id)
+            await join("User:greedy", group_id, -1)
+        with (
+            patch.object(RateLimitedLogger, "write") as log,
+            pytest.raises(OttlaError, match=r"User:greedy.*`ottla groups delete`") as refusal,
+        ):
+            await join("User:greedy", "third")
+        assert refusal.value.code is ErrorCode.GROUP_MAX_SIZE_REACHED
+        assert any("`ottla groups delete`" in call.kwargs.get("reason", "") for call in log.mock_calls)
+        (warning,) = (await check_cluster(bootstrap(cluster), 30)).warnings
+        assert re.search(r"User:greedy.*`ottla groups delete`", warning)
+        assignment = (await join("User:modest", "other")).assignment
+        assert assignment is not None
+        assert assignment.topic_partitions
+        async with Admin(bootstrap(cluster)) as admin:
+            for group_id in ("first", "second", "third")[: 3 if "STATES" in limit else 2]:
+                await admin.delete_group(group_id)
+        assert not (await check_cluster(bootstrap(cluster), 30)).warnings
