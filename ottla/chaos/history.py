@@ -207,6 +207,8 @@ class ShareFetchOp(HistoryEvent, frozen=True, tag="share-fetch"):
     partition: int
     records: tuple[Delivery, ...]
     error: str = ""
+    is_refused: bool = False
+    """The node has sent the error, or has refused the connection. So no response with records was lost."""
 
 
 class ShareAcknowledgeOp(HistoryEvent, frozen=True, tag="share-acknowledge"):

@@ -43,6 +43,8 @@ class KafkaShareConsumer:
                     worker.fetch_failed(self._empty_at, partitions, str(error))
                     await asyncio.sleep(ERROR_PAUSE_S)
             await self._process.call("close")
+            # The library may have had a fetch in flight.
+            worker.fetch_failed(self._empty_at, partitions, "the client was closed")
         except MemberKilledError:
             worker.fetch_failed(self._empty_at, partitions, KILLED)
             raise

@@ -12,7 +12,7 @@ from ottla.chaos.clients.simulated_kafka.members import SimGroupMember
 from ottla.chaos.clients.simulated_kafka.router import KafkaRouter
 from ottla.chaos.history import Delivery, OpStatus, ShareFetchOp
 from ottla.chaos.shares.worker import KILLED, Decisions, ShareWorker
-from ottla.client.errors import ClientError
+from ottla.client.errors import BrokerError, ClientError
 from ottla.client.kafka.client import KafkaClient
 from ottla.client.kafka.errors import broker_error, raise_for_code
 from ottla.cluster.shares.acknowledgements import AcknowledgeType
@@ -150,14 +150,15 @@ class _ShareSession:
             try:
                 response = await self._call(request, share_fetch.ShareFetchResponse)
             except (ClientError, asyncio.CancelledError) as failure:
-                worker.fetch_failed(start, partitions, str(failure) or KILLED)
+                is_refused = isinstance(failure, BrokerError) or isinstance(failure.__cause__, ConnectionRefusedError)
+                worker.fetch_failed(start, partitions, str(failure) or KILLED, is_refused=is_refused)
                 raise
             for entry in (entry for topic in response.responses for entry in topic.partitions):
                 partition = entry.partition_index
                 results[partition] = _result(entry.acknowledge_error_code, entry.acknowledge_error_message)
                 if entry.error_code:
                     error = broker_error(entry.error_code, entry.error_message, "ShareFetch")
-                    worker.fetch_failed(start, [partition], str(error))
+                    worker.fetch_failed(start, [partition], str(error), is_refused=True)
                 elif records := list(self._acquired(entry)):
                     fetches.append(worker.received(start, partition, records))
         return fetches, error

@@ -45,10 +45,12 @@ class ShareWorker:
         self._recorder.record(fetch)
         return fetch
 
-    def fetch_failed(self, start: float, partitions: Iterable[int], error: str) -> None:
-        """Record a fetch that may have acquired records which nobody has seen."""
+    def fetch_failed(self, start: float, partitions: Iterable[int], error: str, *, is_refused: bool = False) -> None:
+        """Record a failed fetch. Unless it was refused, it may have acquired records which nobody has seen."""
         for partition in partitions:
-            fetch = ShareFetchOp(self.now(), start, self.name, self._topic, partition, (), error[:ERROR_MAX])
+            fetch = ShareFetchOp(
+                self.now(), start, self.name, self._topic, partition, (), error[:ERROR_MAX], is_refused
+            )
             self._recorder.record(fetch)
 
     async def process(

@@ -1,12 +1,23 @@
 """The checkers of share groups, with hand-written histories. A lock lasts 15 s, and the delivery limit is 5."""
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.history import ClientsReady, History, PartitionObserved, decode_history, encode_events
 from ottla.chaos.report.page import ReportPage
 from tests.ottla.chaos.histories import GOOD
-from tests.support.bad_shares import BAD_SHARES, KILL, LOST_FETCH, acknowledged, fetched, history
+from tests.support.bad_shares import (
+    BAD_SHARES,
+    KILL,
+    LAST_BUT_ONE,
+    LOST_FETCH,
+    REFUSED_FETCH,
+    SECOND_RECORD,
+    acknowledged,
+    fetched,
+    history,
+)
 
 TAKEN_OVER = acknowledged(fetched(3, "y"), 4)
 LEGAL = {
@@ -23,6 +34,9 @@ LEGAL = {
     "an acceptance below the start offset": history(KILL, *acknowledged(fetched(2), 5), *TAKEN_OVER),
     "the limit is reached": history(*acknowledged(fetched(2, count=5), 3, "release")),
     "the last delivery is lost": history(fetched(2, count=4), LOST_FETCH),
+    "two last deliveries are lost": history(LAST_BUT_ONE, LOST_FETCH, LOST_FETCH, *SECOND_RECORD, log="0a 1c"),
+    "a fault holds a fetch up": history(replace(KILL, time=12, kind="pause"), LOST_FETCH, fetched(12, count=4)),
+    "a lock expires before the refusal": history(fetched(2, count=4), replace(REFUSED_FETCH, time=22)),
     "the record is older than the group": history(ClientsReady(1.0005)),
 }
 
