@@ -13,10 +13,10 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.coordination.share_limit import ShareLimit
 from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.shares.errors import FencedStateEpochError, TooManySharePartitionsError
-from ottla.cluster.shares.fair_limit import FairLimit
 from ottla.cluster.shares.records import SharePartitionKey, ShareSnapshot, ShareStateRecord, decode_record
 from ottla.kraft.metadata.config_engine import INT32_MAX
 
@@ -51,7 +51,7 @@ class ShareCoordinator:
 
     def __init__(self, rng: random.Random) -> None:
         self.snapshots: dict[SharePartitionKey, ShareSnapshot] = {}
-        self.limit = FairLimit[SharePartitionKey](STATES_MAX, "a share coordinator", "share-partitions")
+        self.limit = ShareLimit[SharePartitionKey](STATES_MAX, "a share coordinator", "share-partitions")
         """It also counts the states that are being created."""
         self._writing: set[SharePartitionKey] = set()
         self._undecoded: dict[bytes, bytes] = {}

@@ -7,6 +7,7 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.coordination.share_limit import ShareLimit
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer.reconciliation import JOINING, LEAVING
@@ -28,7 +29,6 @@ from ottla.cluster.groups.records.share import ShareGroupCurrentMemberAssignment
 from ottla.cluster.groups.settings import MEMBER_ID_PREFIX_MAX, MemberClient
 from ottla.cluster.groups.share.state import NEW_MEMBER, NO_GROUP, ShareGroupState, SharePartitions, changed_records
 from ottla.cluster.groups.step import GroupStep
-from ottla.cluster.shares.fair_limit import FairLimit
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.share_group_heartbeat import (
     Assignment,
@@ -72,7 +72,7 @@ class ShareGroups:
 
     def __init__(self, context: CoordinatorContext) -> None:
         self.groups: dict[str, ShareGroup] = {}
-        self.limit = FairLimit[str](GROUPS_MAX, "a group coordinator", "share groups")
+        self.limit = ShareLimit[str](GROUPS_MAX, "a group coordinator", "share groups")
         self._context = context
 
     def owns_key(self, key: Key) -> bool:

@@ -8,7 +8,7 @@ from ottla.cluster.security.fair_shares import FairShares
 T = TypeVar("T")
 
 
-class FairLimit(Generic[T]):
+class ShareLimit(Generic[T]):
     """Limits items that are never evicted. A principal gets another one while it has fewer than there is room for.
 
     So one principal gets half of the limit, and leaves the others as much. Clients without a login cannot be told
