@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from ottla.cluster.object_storage.runtime import StorageRuntime
 
 ACCEPT_S = 10.0
+NAMED_MAX = 5
 LISTING_AGE_MAX_MS = 3_600_000
 
 
@@ -152,11 +153,13 @@ class ObjectStorageService:
         time_ms, sources = (last.time_ms, set(last.sources)) if last.url == node.url else (0, set())
         remote_bytes = source_bytes = downloading = 0
         losses: list[PartitionLoss] = []
+        torn: list[str] = []
         logs = ((topic_id, *entry) for topic_id, logs in image.remote_logs.items() for entry in logs.items())
         async for topic_id, number, log in in_slices(logs):
             downloading += log.is_downloading
             name, identity = image.topics_by_id[topic_id].name, TopicIdPartition(topic_id, number)
             losses += (PartitionLoss(name, identity, loss) for loss in log.losses)
+            torn += (f"offset {offset} of {name}-{number}" for offset in log.torn_offsets[: NAMED_MAX + 1 - len(torn)])
             if log.state is RemoteState.SEARCHING:
                 losses.append(PartitionLoss(name, identity, None))
             for chain in log.chains:
@@ -167,6 +170,12 @@ class ObjectStorageService:
                     source_bytes += chain.size_bytes
         interval_ms = node.setting("backup.interval.ms")
         problems = []
+        if torn:
+            problems.append(
+                f"the transactions that begin at {', '.join(torn[:NAMED_MAX])}{' and more' * (len(torn) > NAMED_MAX)} "
+                "may be torn: the logs and the store have lost their markers; `ottla transactions find-hanging` shows "
+                "those that you must end"
+            )
         if time_ms and last.incomplete:
             problems.append(f"the newest restore point is partial; missing or older in it: {last.incomplete}")
         if time_ms and last.is_damaged and not losses:

@@ -19,7 +19,7 @@ from ottla.common.callbacks import Callbacks
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
-from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import RESERVED_TOPICS, TRANSACTIONS_TOPIC
 from ottla.records import stream
 from ottla.records.batch import batch_without_records
 from ottla.records.buffer import Buffer
@@ -29,6 +29,7 @@ from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooMany
 from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
+from ottla.storage.producers.errors import ConcurrentTransactionsError
 from ottla.storage.producers.producer_state import ProducerStates
 
 
@@ -116,6 +117,20 @@ class Partition:
         if offset < self.log.local_start_offset:
             return offset >= self.start_offset
         return bool(self.remote.gaps) and offset < self.high_watermark and self.remote.is_in_gap(offset)
+
+    def awaits_outcome(self, producer_id: int) -> bool:
+        """Return whether the log lacks the marker of a transaction that was uploaded. The store then decides it."""
+        first_offset = self.log.open_transactions.get(producer_id)
+        # After an unclean election, the log of an internal topic replaces its backup.
+        return first_offset is not None and self.remote.has_outcome(first_offset) and self.topic not in RESERVED_TOPICS
+
+    def require_known_outcome(self, producer_id: int) -> None:
+        """Raise ConcurrentTransactionsError if a batch or marker would join a transaction that has ended already."""
+        if self.awaits_outcome(producer_id):
+            raise ConcurrentTransactionsError(
+                f"{self.name} has lost the marker of producer {producer_id}, and waits for the object store to say how "
+                "its transaction has ended: try again, and see `ottla backup status`"
+            )
 
     @property
     def high_watermark(self) -> int:

@@ -81,6 +81,7 @@ class ProducerTransaction:
                 f"the transaction of {self._transactional_id!r} in epoch {producer.epoch} has ended: it has timed "
                 "out, or another producer has this transactional id"
             )
+        partition.require_known_outcome(producer.producer_id)
         if not self.needs_verification(partition, producer):
             return
         result = self._results.get((partition, partition.leader_epoch, producer))

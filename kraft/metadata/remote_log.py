@@ -127,6 +127,8 @@ class RemoteLog(Struct, frozen=True, kw_only=True, omit_defaults=True):
     gaps: tuple[tuple[int, int], ...] = ()
     """Start and end of the offsets that a leader lacked at an unclean election. The logs have empty batches there."""
     losses: tuple[Loss, ...] = ()
+    torn_offsets: tuple[int, ...] = ()
+    """The first offsets of the transactions whose outcomes both the logs and the store have lost."""
     compacted_offset: int = 0
     """The log was compacted up to here before it was uploaded."""
     restored_ms: int = 0
@@ -179,6 +181,10 @@ class RemoteLog(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def is_in_gap(self, offset: int) -> bool:
         """Return whether the logs have an empty batch instead of a record that is not deleted."""
         return offset >= self.start_offset and any(start <= offset < end for start, end in self.gaps)
+
+    def has_outcome(self, first_offset: int) -> bool:
+        """Return whether the objects say how the transaction that begins at an offset has ended."""
+        return bool(self.chains) and first_offset < self.end_offset and first_offset not in self.torn_offsets
 
     def local_end(self, offset: int, end_offset: int) -> int:
         """Return where a local read from `offset` must end: at the next gap, or at `end_offset`."""

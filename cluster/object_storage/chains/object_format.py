@@ -10,6 +10,7 @@ The manifest begins with a nonce, so no key is written twice: a repeated or late
 
 from collections.abc import Sequence
 from hashlib import blake2b
+from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 import msgspec
@@ -72,18 +73,27 @@ class Chunk(NamedTuple):
 
     @classmethod
     def joined(cls, chunks: Sequence["Chunk"]) -> "Chunk":
-        """Return adjacent chunks as one."""
+        """Return the first of some adjacent chunks as one, as far as they agree about their aborted transactions.
+
+        A chunk's list holds for its own batches alone: after an unclean election, it may name a marker that is lost, or
+        a later one that has replaced it. The producer's batches in between belong to other transactions.
+        """
+        chunks = [chunks[0], *(later for _, later in takewhile(_agree, pairwise(chunks)))]
         if len(chunks) == 1:
             return chunks[0]
-        aborted = {transaction[:2]: transaction for chunk in chunks for transaction in chunk.aborted}
-        # Chunks may know different first offsets of one transaction. Clients need exactly one entry for each marker.
-        by_marker = {(entry.producer_id, entry.last_offset): entry for entry in sorted(aborted.values(), reverse=True)}
+        aborted = {transaction for chunk in chunks for transaction in chunk.aborted}
         return cls.of(
             range(chunks[0].base_offset, chunks[-1].end_offset),
             max(chunk.append_ms for chunk in chunks),
             memoryview(b"".join(chunk.batches for chunk in chunks)),
-            sorted(by_marker.values(), key=lambda transaction: transaction.first_offset),
+            sorted(aborted, key=lambda transaction: (transaction.first_offset, transaction)),
         )
+
+
+def _agree(pair: tuple[Chunk, Chunk]) -> bool:
+    earlier, later = pair
+    continued = {transaction for transaction in earlier.aborted if transaction.last_offset >= later.base_offset}
+    return continued == {transaction for transaction in later.aborted if transaction.first_offset < later.base_offset}
 
 
 def summary(name: str, entries: Sequence[ManifestEntry], level: int = TOP_LEVEL) -> ManifestEntry:

@@ -1,6 +1,7 @@
 """What a new leader does before it leads, if its log or the metadata lacks uploaded records.
 
 After an unclean election, it needs only the metadata. After a loss of metadata, it searches the store first.
+Transactions whose markers it lacks stay open: `outcomes.py` ends them while it leads.
 """
 
 from collections.abc import Iterable
@@ -49,17 +50,8 @@ class Elections:
 
     async def note_gap(self, partition: Partition, epoch: int) -> None:
         """Set aside the records that cannot stay, and commit the offsets that the log lacks."""
-        role, local = partition.role, partition.log
         if (offset := diverged_offset(partition, partition.unclean_epoch)) is not None:
-            await self._set_aside(partition, role, offset)
-        # Only the store knows how these transactions have ended. A later marker must not decide a part of one.
-        while local.open_transactions and local.log_end_offset < partition.remote.end_offset:
-            if local.local_start_offset == local.log_end_offset:
-                partition.restart_at(local.log_end_offset)
-            else:
-                await self._set_aside(
-                    partition, role, max(min(local.open_transactions.values()), local.local_start_offset)
-                )
+            await self._set_aside(partition, offset)
         old = new = partition.remote
         if gap := range(partition.log.log_end_offset, old.end_offset):
             log.warning(
@@ -79,8 +71,9 @@ class Elections:
             )
         await self._commits.commit_log(partition, epoch, old, replace(new, leader_epoch=epoch))
 
-    async def _set_aside(self, partition: Partition, role: object, offset: int) -> None:
+    async def _set_aside(self, partition: Partition, offset: int) -> None:
         """Truncate the log, after its records from an offset on were copied to a stray log."""
+        role = partition.role
         plan = await partition.log.plan_truncation(offset)
         await self._node.replicas.truncations.before_truncation(partition, offset)
         if partition.role is role:

@@ -23,6 +23,7 @@ from ottla.cluster.object_storage.leaders.compacted import has_erased_records
 from ottla.cluster.object_storage.leaders.cuts import LeaderCuts
 from ottla.cluster.object_storage.leaders.downloads import Downloader
 from ottla.cluster.object_storage.leaders.elections import Elections, has_lost_metadata
+from ottla.cluster.object_storage.leaders.outcomes import Outcomes, needs_outcomes
 from ottla.cluster.object_storage.leaders.repairs import Repairs, repairable_offsets
 from ottla.cluster.object_storage.leaders.retention import Retention
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
@@ -46,6 +47,7 @@ class Job(Enum):
 
     SEARCH = "look for its objects"
     NOTE_GAP = "continue after its uploaded records"
+    END_TRANSACTIONS = "end the transactions whose markers it lacks"
     DOWNLOAD = "download"
     FORGET = "leave the previous store"
     REPLACE = "replace its backup"
@@ -60,7 +62,7 @@ class Job(Enum):
     SCRUB = "scrub its objects"
 
 
-RUNNING_MAX = {Job.COPY: 4, Job.CHECK: 4, Job.SEARCH: 8, Job.SCRUB: 1}
+RUNNING_MAX = {Job.COPY: 4, Job.CHECK: 4, Job.END_TRANSACTIONS: 4, Job.SEARCH: 8, Job.SCRUB: 1}
 """How many of these jobs a node runs at a time. The other jobs wait for their own slots."""
 
 
@@ -110,6 +112,7 @@ class LeaderScheduler:
         self._downloader = Downloader(node, chains, commits)
         self._repairs = Repairs(node, chains, commits, self._uploader)
         self._elections = Elections(node, chains.stores, commits)
+        self._outcomes = Outcomes(node, chains, commits)
         self._progress: dict[Partition, _Progress] = {}
         self._running = Counter[Job]()
         self._interval_ms = 0
@@ -187,6 +190,8 @@ class LeaderScheduler:
         if precondition not in (None, Job.DOWNLOAD):
             yield precondition
             return
+        if needs_outcomes(partition):
+            yield Job.END_TRANSACTIONS
         if partition in self._cuts.current.pending and not precondition:
             yield Job.CUT
             return
@@ -259,6 +264,7 @@ class LeaderScheduler:
         return {
             Job.SEARCH: self._elections.search,
             Job.NOTE_GAP: self._elections.note_gap,
+            Job.END_TRANSACTIONS: self._outcomes.end_transactions,
             Job.DOWNLOAD: self._downloader.download,
             Job.FORGET: self._uploader.forget_chains,
             Job.REPLACE: self._replace,

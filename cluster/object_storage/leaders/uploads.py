@@ -247,6 +247,9 @@ def _read_chunk(
         return Chunk.without_records(offsets, partition.log.append_times(offsets.start).last_ms)
     if not batches:
         raise BackupError(f"the batch at offset {offsets.start} of {partition.name} is not committed yet")
+    if not open_transactions and (first := next(iter(partition.log.open_transactions.values()), end)) < end:
+        # An unclean election has lost its marker. In an object, it would count as committed.
+        raise BackupError(f"the transaction at offset {first} of {partition.name} must end first")
     aborted = [
         transaction
         for transaction in partition.log.aborted_transactions(offsets.start, end, reads)

@@ -94,6 +94,7 @@ class MarkerWriter:
         try:
             partition = self._partitions.serve(target.topic, target.partition)
             partition.leader_in(target.leader_epoch)
+            partition.require_known_outcome(append.marker.producer.producer_id)
             if target.topic == OFFSETS_TOPIC:
                 appended = self._groups.shard_at(target.partition).append_marker(append)
             else:

@@ -4,14 +4,17 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.object_storage.keys import TAIL
+from ottla.cluster.object_storage.keys import TAIL, ObjectName
+from ottla.cluster.object_storage.leaders import uploads
 from ottla.cluster.replication.read_replica import ReplicaBehindError
-from ottla.cluster.services.fetch import FetchClient, FetchPosition
+from ottla.cluster.services.fetch import FetchClient, FetchPosition, Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
+from ottla.records.stream import decode_batches
 from ottla.storage.disk_reads import BLOCKING
+from ottla.storage.producers.errors import ConcurrentTransactionsError
 from tests.simulation.brokers import TOPIC
 from tests.simulation.lost_metadata.operator import LostMetadata
 from tests.simulation.object_storage.backed_up import (
@@ -23,8 +26,9 @@ from tests.simulation.object_storage.backed_up import (
     backed_up_cluster,
     collect_garbage,
     numbered,
+    restored,
 )
-from tests.simulation.transactions.clients import RawProducer
+from tests.simulation.transactions.clients import RawProducer, retried
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
@@ -236,8 +240,107 @@ async def test_a_transaction_that_ends_among_the_missing_records_stays_whole(com
         await cluster.kill(1)
         await cluster.start(2)
         offset = await cluster.write("new")
+        await cluster.until_stable()
         assert await cluster.read() == records | {offset: "new"}
         assert not cluster.replica().log.open_transactions
+
+
+async def lose_marker(cluster: BackedUpCluster, producer: RawProducer, *, commit: bool) -> dict[int, str]:
+    """Only the store has the end of the transaction at offset 0, and the next one with the other outcome.
+
+    Returns the committed records. The node 1 is down, and the store, too.
+    """
+    await producer.init()
+    await producer.send("first")
+    await cluster.fill(range(1, 11))
+    await cluster.back_up()
+    await asyncio.sleep(1)
+    await cluster.kill(2)
+    await producer.end(commit=commit)
+    await cluster.until_stable()
+    await cluster.back_up()
+    await producer.send("second")
+    await producer.end(commit=not commit)
+    await cluster.until_stable()
+    await cluster.back_up()
+    records = await cluster.read()
+    await cluster.kill(1)
+    cluster.stores.is_down = True
+    await cluster.start(2)
+    return records | {await cluster.write("new"): "new"}
+
+
+async def uncommitted_end(cluster: BackedUpCluster) -> int:
+    """Return where the first read of a consumer without isolation ends."""
+    return (await retried(lambda: cluster.fetch_once(0, isolation=Isolation.READ_UNCOMMITTED))).next_offset
+
+
+@pytest.mark.parametrize(("commit", "is_v2"), [(False, False), (True, False), (True, True)])
+async def test_only_the_store_ends_a_transaction_whose_marker_the_leader_lacks(commit: bool, is_v2: bool) -> None:
+    async with backed_up_cluster(5) as cluster:
+        await create_on(cluster, (1, 2), UNCLEAN)
+        producer = RawProducer(cluster, is_v2)
+        records = await lose_marker(cluster, producer, commit=commit)
+        assert await uncommitted_end(cluster) == 11
+        await producer.add(0)
+        with pytest.raises(ConcurrentTransactionsError, match="waits for the object store"):
+            await producer.produce("third", 0)
+        ending = asyncio.ensure_future(producer.end(commit=not commit))
+        await cluster.until_problem("t-0 cannot end the transactions")
+        await cluster.start(1)
+        await until(lambda: len(cluster.replica().leader().isr) == 2, LIMIT_S, "the old leader")
+        await cluster.kill(2)
+        records[await cluster.write("after a failover")] = "after a failover"
+        await asyncio.sleep(20)
+        assert cluster.replica().last_stable_offset == 0
+        cluster.stores.is_down = False
+        await ending
+        await cluster.start(2)
+        await cluster.until_stable()
+        assert await cluster.read() == records
+        await cluster.back_up()
+        await cluster.configure(TIERED)
+        await until_freed(cluster, max(records))
+        assert await cluster.read() == records
+
+
+@pytest.mark.parametrize("lost_offset", [0, 11], ids=["record", "marker"])
+async def test_either_a_record_or_the_marker_in_the_store_has_the_outcome(
+    lost_offset: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(uploads, "CHUNK_BYTES", 1)
+    monkeypatch.setattr(uploads, "OBJECT_CHUNKS_MAX", 1)
+    async with backed_up_cluster(5) as cluster:
+        await create_on(cluster, (1, 2), UNCLEAN)
+        await lose_marker(cluster, RawProducer(cluster, is_v2=True), commit=True)
+        for key in cluster.objects():
+            if (name := ObjectName.parse(key)) and name.base_offset == lost_offset:
+                del cluster.stores.objects[key]
+        cluster.stores.is_down = False
+        await cluster.until_stable()
+        assert next(iter(decode_batches((await cluster.fetch_once(0)).batches))).value == b"first"
+
+
+@pytest.mark.parametrize("keeps_next_transaction", [False, True])
+async def test_a_transaction_whose_outcome_is_lost_hangs_and_is_reported(keeps_next_transaction: bool) -> None:
+    async with backed_up_cluster(5) as cluster:
+        await create_on(cluster, (1, 2), UNCLEAN)
+        producer = RawProducer(cluster, is_v2=False)
+        await lose_marker(cluster, producer, commit=False)
+        for _ in cluster.objects()[keeps_next_transaction:]:
+            cluster.lose_object(0)
+        cluster.stores.is_down = False
+        await cluster.until_problem("begin at offset 0 of t-0 may be torn")
+        await cluster.until_problem("the transaction at offset 0 of t-0 must end first")
+        assert await uncommitted_end(cluster) == 11
+        await retried(lambda: cluster.leader(TOPIC, 0).open_transactions.abort_if_hanging(ANYBODY, TOPIC, 0, 0))
+        await cluster.accept_losses()
+        await cluster.until_healthy()
+        expected = numbered(range(1, 11)) | ({12: "second"} if keeps_next_transaction else {}) | {14: "new"}
+        assert await cluster.read() == expected
+        async with restored(cluster) as successor:
+            assert (await successor.read()).items() >= numbered(range(1, 11)).items()
+            assert 0 not in await successor.read()
 
 
 async def test_a_recovery_of_the_quorum_brings_no_erased_value_back() -> None:
