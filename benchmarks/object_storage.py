@@ -258,7 +258,7 @@ def measure_restore(setup: Setup) -> str:
     """Restoring a cluster.
 
     The backup has 1,000 partitions with three replicas. The times count from the request to three empty nodes, which
-    meanwhile copy the records to their own store. The steps follow each other.
+    meanwhile copy the records to their own store (`--keep-in-store`). The steps follow each other.
     """
     topics = dict.fromkeys((f"topic-{number}" for number in range(10)), 100)
     with running_cluster(setup) as source:
@@ -272,7 +272,7 @@ def measure_restore(setup: Setup) -> str:
     progress("the backup is written")
     with running_cluster(setup) as cluster:
         began_s = time.perf_counter()
-        size_bytes = cluster.admin.restore(source.url).restore_point.size_bytes
+        size_bytes = cluster.admin.restore(source.url, keep_in_store=True).restore_point.size_bytes
         ends_s = {"the topics exist": time.perf_counter()}
         _write_to_all(cluster, topics)
         ends_s["every partition has acknowledged a new record"] = time.perf_counter()

@@ -79,6 +79,12 @@ class Restore(Struct, frozen=True, tag=True):
     """Needed if several topics had that name."""
     partial: bool | None = None
     """Needed if the newest restore point is partial. False selects the newest complete one."""
+    keep_in_store: bool = False
+    """Whether topics that need not be local serve without a download."""
+
+
+class DescribeDownloads(Struct, frozen=True, tag=True):
+    """Returns the `free_bytes` and the `downloaded_bytes` of a node."""
 
 
 class DescribeProblems(Struct, frozen=True, tag=True):
@@ -95,9 +101,15 @@ class StorageReply(Struct, frozen=True, omit_defaults=True):
     """The topic and number of the partitions that make a cut partial."""
     is_damaged: bool = False
     """Whether the restore point, or its restored topic, needs records that were found lost."""
+    free_bytes: int = 0
+    """The disk space that is left when the running downloads have ended."""
+    downloaded_bytes: int = 0
+    """The size of the logs that the node leads and still downloads."""
 
 
-StorageRequest = CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | DescribeProblems
+StorageRequest = (
+    CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | DescribeDownloads | DescribeProblems
+)
 StoragePeers = RpcEndpoint[StorageRequest, StorageReply]
 OBJECT_STORAGE: RpcMethod[StorageRequest, StorageReply] = RpcMethod(
     "ObjectStorage", StorageRequest, StorageReply, TrafficClass.CLIENTS

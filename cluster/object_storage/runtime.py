@@ -13,6 +13,7 @@ from ottla.cluster.object_storage.chains.lost_objects import LostObjects
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.cuts import LeaderCuts
+from ottla.cluster.object_storage.leaders.downloads import describe_downloads
 from ottla.cluster.object_storage.leaders.retention import Retention
 from ottla.cluster.object_storage.leaders.scheduler import LeaderScheduler
 from ottla.cluster.object_storage.reads.remote_reader import RemoteReader
@@ -27,6 +28,7 @@ class StorageRuntime:
     def __init__(self, node: StorageDependencies, peers: m.StoragePeers, errors: UnexpectedErrors) -> None:
         self._node = node
         self._errors = errors
+        self._peers = peers
         self.stores = Stores(node)
         self.store_check = StoreCheck(node, self.stores, peers)
         self._commits = RemoteLogCommits(node.controller_client, errors)
@@ -73,7 +75,9 @@ class StorageRuntime:
                 losses = await self.catalog.known_losses(self._node.require_url(), point)
                 return m.StorageReply(restore_point=point, is_damaged=bool(losses))
             case m.Restore():
-                return await restore(self._node, self.catalog, self.store_check, request)
+                return await restore(self._node, self.catalog, self.store_check, self._peers, request)
+            case m.DescribeDownloads():
+                return await describe_downloads(self._node)
             case m.DescribeProblems():
                 return m.StorageReply(notes=[*self.restore_points.problems(), *self.leaders.problems()])
         return m.StorageReply()

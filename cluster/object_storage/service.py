@@ -14,8 +14,10 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.security.audit.events import AuditEvent
 from ottla.common.callbacks import Callbacks
 from ottla.common.node_log import get_logger
+from ottla.kraft.metadata.effective_config import config_layers, topic_value
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.remote_config import TIERED_KEY
 from ottla.kraft.metadata.remote_log import Loss, LossState, RemoteState
 from ottla.kraft.metadata.requests import AlterRemoteLogs, LossAcceptance
 
@@ -68,6 +70,8 @@ class BackupStatus(NamedTuple):
     source_bytes: int
     """What is left to copy or download from the sources."""
     downloading_partitions: int
+    download_bytes: int
+    """The whole size of these partitions."""
     losses: list[PartitionLoss]
     problems: list[str]
     """What is known against a complete restore, other than the losses."""
@@ -151,12 +155,13 @@ class ObjectStorageService:
         node, image = self._node, self._node.metadata.image
         last = image.last_restore_point
         time_ms, sources = (last.time_ms, set(last.sources)) if last.url == node.url else (0, set())
-        remote_bytes = source_bytes = downloading = 0
+        remote_bytes = source_bytes = downloading = download_bytes = 0
         losses: list[PartitionLoss] = []
         torn: list[str] = []
         logs = ((topic_id, *entry) for topic_id, logs in image.remote_logs.items() for entry in logs.items())
         async for topic_id, number, log in in_slices(logs):
             downloading += log.is_downloading
+            download_bytes += log.size_bytes if log.is_downloading else 0
             name, identity = image.topics_by_id[topic_id].name, TopicIdPartition(topic_id, number)
             losses += (PartitionLoss(name, identity, loss) for loss in log.losses)
             torn += (f"offset {offset} of {name}-{number}" for offset in log.torn_offsets[: NAMED_MAX + 1 - len(torn)])
@@ -196,9 +201,33 @@ class ObjectStorageService:
             sources=sorted(sources),
             source_bytes=source_bytes,
             downloading_partitions=downloading,
+            download_bytes=download_bytes,
             losses=losses,
             problems=problems,
         )
+
+    async def store_only_topics(self) -> list[str]:
+        """Return the topics that are not tiered, but have records whose only copy is in an object store."""
+        image, names = self._node.metadata.image, set[str]()
+        logs = ((topic_id, log) for topic_id, logs in image.remote_logs.items() for log in logs.values())
+        async for topic_id, log in in_slices(logs):
+            if log.has_only_copy:
+                names.add(image.topics_by_id[topic_id].name)
+        return [
+            name
+            async for name in in_slices(sorted(names))
+            if not topic_value(config_layers(image, topic=name, static=self._node.config.static), TIERED_KEY)
+        ]
+
+    async def downloaded_bytes(self) -> int:
+        """Return how much of `BackupStatus.download_bytes` the leaders have, as far as they answer."""
+        replies = await self._ask_live_nodes(m.DescribeDownloads())
+        return sum(reply.downloaded_bytes for reply in replies.values() if reply is not None)
+
+    async def _ask_live_nodes(self, request: m.StorageRequest) -> dict[int, m.StorageReply | None]:
+        live = [node_id for node_id, broker in sorted(self._node.metadata.image.brokers.items()) if not broker.fenced]
+        replies = await asyncio.gather(*(self._peers.call_or_none(node_id, request, ATTEMPT_S) for node_id in live))
+        return dict(zip(live, replies, strict=True))
 
     async def accept_loss(self, identity: TopicIdPartition, offsets: range | None) -> PartitionLoss:
         """Give up exactly the offsets of a confirmed loss, or with None a search. Raises OttlaError."""
@@ -221,11 +250,9 @@ class ObjectStorageService:
         """Return what fails on the live nodes, a few sentences for each. They may name topics."""
         if not self._needed.is_set():
             return []
-        live = [node_id for node_id, broker in sorted(self._node.metadata.image.brokers.items()) if not broker.fenced]
-        calls = (self._peers.call_or_none(node_id, m.DescribeProblems(), ATTEMPT_S) for node_id in live)
         return [
             f"node {node_id}: {note}"
-            for node_id, reply in zip(live, await asyncio.gather(*calls), strict=True)
+            for node_id, reply in (await self._ask_live_nodes(m.DescribeProblems())).items()
             for note in (["no answer"] if reply is None else reply.notes)
         ]
 

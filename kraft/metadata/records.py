@@ -343,6 +343,7 @@ class RestoreState(_Record, frozen=True, tag="restore"):
     completed_ms: int = 0
     ends: tuple[tuple[str, int, int], ...] = ()
     """Topic, partition and end offset of each partition that is missing or older in the restore point."""
+    keep_in_store: bool = False
 
     @property
     def is_complete(self) -> bool:

@@ -165,6 +165,14 @@ class RemoteLog(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Whether its state is DOWNLOADING."""
         return self.state is RemoteState.DOWNLOADING
 
+    @property
+    def has_only_copy(self) -> bool:
+        """Whether its objects have records that no disk has or will get."""
+        if self.is_downloading or (self.freed_offset <= self.start_offset and not self.gaps):
+            return False
+        parts = self.only_remote(self.freed_offset)
+        return any(chain.url and overlap(chain.offsets, part) for chain in self.chains for part in parts)
+
     def only_remote(self, local_start_offset: int) -> list[range]:
         """Return the offsets that a log with this start lacks, in order."""
         return without(self.offsets, self.also_local(local_start_offset))

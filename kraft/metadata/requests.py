@@ -443,6 +443,10 @@ class RestoreMetadata(_Request, frozen=True, tag="restore"):
     validate_only: bool = False
     incomplete: tuple[tuple[str, int], ...] = ()
     """The partitions that are missing or older in it."""
+    keep_in_store: bool = False
+    """Whether topics that need not be local serve without a download."""
+    free_bytes: Mapping[int, int] = {}
+    """The space for downloads, by node id. A node without an entry is not checked."""
 
 
 ControllerRequest = (

@@ -4,6 +4,7 @@ Replicas are placed anew. Leader epochs and producer ids continue far above the 
 remember later ones.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterator
 from uuid import UUID
 
@@ -58,8 +59,31 @@ def restore_metadata(draft: Draft, request: RestoreMetadata, voters: Collection[
         # Coordinators drop what belongs to unknown topics, so their own topics come last.
         topics = sorted(request.saved.topics_by_id.values(), key=lambda topic: topic.name in RESERVED_TOPICS)
         more = _restore_cluster(draft, request, topics, hosts)
+    if request.topic or not draft.image.restore.key:
+        _check_space(draft, request)
     reply = Restored(notes=tuple(_notes(draft.image, request, topics, hosts)), more=more)
     return ControllerResult([], reply) if request.validate_only else draft.result(reply)
+
+
+def _check_space(draft: Draft, request: RestoreMetadata) -> None:
+    """Raise InvalidRequestError if a node has no room for its replicas of the partitions that are downloaded."""
+    needed = Counter[int]()
+    for record in draft.records:
+        if isinstance(record, r.RemoteLogRecord) and record.log.is_downloading:
+            registration = draft.delta.partition(record.topic_id, record.partition)
+            assert registration is not None, record
+            needed.update(dict.fromkeys(registration.replicas, record.log.size_bytes))
+    for node_id, free_bytes in sorted(request.free_bytes.items()):
+        if needed[node_id] > free_bytes:
+            if request.keep_in_store and store_url(draft.image):
+                remedy = "even --keep-in-store downloads compacted and internal topics, retry logs and dead letters"
+            else:
+                setting = "" if store_url(draft.image) else f"set {URL_KEY} and "
+                remedy = f"or {setting}leave the records in the object store with --keep-in-store"
+            raise InvalidRequestError(
+                f"node {node_id} needs {needed[node_id]:,} bytes for the restored records, but has {free_bytes:,} "
+                f"free: add disk space or nodes; {remedy}"
+            )
 
 
 def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicImage], hosts: int) -> bool:
@@ -71,13 +95,17 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
         raise InvalidRequestError(
             "this cluster was restored before: start one with empty data directories, or restore one topic with --topic"
         )
+    if image.restore.key and image.restore.keep_in_store != request.keep_in_store:
+        began = "with" if image.restore.keep_in_store else "without"
+        raise InvalidRequestError(f"this restore has begun {began} --keep-in-store: continue it in the same way")
+    state = r.RestoreState(key=request.key, ends=_incomplete_ends(request), keep_in_store=request.keep_in_store)
     if not image.restore.key:
         if names:
             raise InvalidRequestError(
                 f"the cluster is not empty: it has {len(names)} topics, such as {names[0]!r}; stop its clients and "
                 "delete the topics, or restore one topic with --topic"
             )
-        draft.emit(r.RestoreState(key=request.key, ends=_incomplete_ends(request)))
+        draft.emit(state)
         # The cluster's own restore points lack these topics, so the next one is due.
         draft.emit(r.LastRestorePoint(loss_reports=image.last_restore_point.loss_reports))
         next_id = max(image.next_producer_id, request.saved.next_producer_id)
@@ -97,7 +125,7 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
             draft.emit(r.RemoveTopic(topic_id=existing))
         # Retry logs and delayed records name topics by their ids.
         _restore_topic(draft, request, topic, (topic.name, topic.topic_id), hosts)
-    draft.emit(r.RestoreState(key=request.key, completed_ms=request.now_ms, ends=_incomplete_ends(request)))
+    draft.emit(replace(state, completed_ms=request.now_ms))
     return False
 
 
@@ -155,7 +183,7 @@ def _restore_topic(
     for key, value in (values | dict(request.saved.config(topic_resource(topic.name)))).items():
         if key not in THROTTLED_REPLICAS_KEYS:
             draft.emit(r.Config(resource_type=r.ResourceType.TOPIC, name=name, key=key, value=value))
-    may_be_remote = store_url(draft.image) or topic_value(layers, TIERED_KEY)
+    may_be_remote = topic_value(layers, TIERED_KEY) or (request.keep_in_store and store_url(draft.image))
     downloads = stays_local(name, effective["cleanup.policy"]) or not may_be_remote
     placed: list[tuple[int, ...]] = []
     while count := min(len(topic.partitions) - len(placed), assignments.MAX_PARTITIONS_PER_REQUEST):
@@ -191,6 +219,8 @@ def _notes(image: MetadataImage, request: RestoreMetadata, topics: list[TopicIma
             f"This cluster has no {URL_KEY}. So a partition serves only when it is downloaded, and tiered topics "
             "continue to depend on the source."
         )
+    elif request.keep_in_store:
+        yield "The disks do not get the restored records, so the object store has their only copy."
     if request.topic and image.topic(topics[0].topic_id):
         yield f"This is a copy of the present {request.topic}."
     yield from _escaped_denials(image, request)

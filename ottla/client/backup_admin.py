@@ -73,6 +73,7 @@ class BackupAdmin(AdminBase):
         validate_only: bool = False,
         topic_id: str = "",
         partial: bool | None = None,
+        keep_in_store: bool = False,
     ) -> pb.RestoreResponse:
         """Fill an empty cluster, or restore one topic. This returns when the topics exist; see `backup_status`.
 
@@ -86,6 +87,8 @@ class BackupAdmin(AdminBase):
             topic_id: It is needed if several topics had that name.
             partial: It is needed if the newest restore point is partial. True selects it, False the newest complete
                 one.
+            keep_in_store: Let topics serve without a download. The object store then has the only copy of their
+                restored records.
         """
         request = pb.RestoreRequest(
             url=url,
@@ -96,6 +99,7 @@ class BackupAdmin(AdminBase):
             validate_only=validate_only,
             topic_id=topic_id,
             partial=partial,
+            keep_in_store=keep_in_store,
         )
         return await self._ask(lambda stub, timeout: stub.Restore(request, timeout=timeout), STORE_TIMEOUT_S)
 

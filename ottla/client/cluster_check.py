@@ -88,11 +88,12 @@ class _CheckAttempt:
             problems += damage[:DAMAGE_MAX]
             if len(damage) > DAMAGE_MAX:
                 problems.append(f"there are {len(damage) - DAMAGE_MAX} more findings about damage")
+            warnings = _stray_logs(stray_logs_in(responses))
             if any(topic.uses_object_store for topic in topics):
                 self.waits_for = "the state of the backup"
                 if (backup := await admin.backup_status()).loss_count:
                     problems += [loss.description for loss in backup.losses[:DAMAGE_MAX]] or backup.problems
-            warnings = _stray_logs(stray_logs_in(responses))
+                warnings += _store_only(backup)
             warnings += shared_host_warnings(cluster.brokers, placed_partitions(topics))
             limits = sorted({reason for response in responses for reason in response.reached_share_limits})
             warnings += [f"new share groups or their partitions are refused, as {reason}" for reason in limits]
@@ -122,6 +123,17 @@ def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
             f"`ottla stray-logs restore {topics[0]} --append` publishes them again"
         )
     return warnings
+
+
+def _store_only(backup: pb.DescribeBackupResponse) -> list[str]:
+    if not (count := backup.store_only_topic_count):
+        return []
+    topics = _name_list(backup.store_only_topics, count) if backup.store_only_topics else f"{count} of the topics"
+    warning = (
+        f"the object store has the only copy of some records of {topics}, without tiered storage: a restore without "
+        "--keep-in-store brings them to the disks"
+    )
+    return [warning]
 
 
 def _internal_last(topic: str) -> tuple[bool, str]:
@@ -193,8 +205,8 @@ def _remedy(partition: pb.Partition, down: Container[int]) -> str:
     return "every replica may lack records: it needs `ottla topics elect --unclean`"
 
 
-def _name_list(names: Sequence[str]) -> str:
-    more = len(names) - MAX_NAMES_SHOWN
+def _name_list(names: Sequence[str], count: int = 0) -> str:
+    more = (count or len(names)) - MAX_NAMES_SHOWN
     return ", ".join(names[:MAX_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 

@@ -3394,7 +3394,7 @@ Global___DescribeBackupRequest: _TypeAlias = DescribeBackupRequest  # noqa: Y015
 
 @_typing.final
 class DescribeBackupResponse(_message.Message):
-    """Only a client with ALTER on the cluster gets url, sources, losses and the details of problems."""
+    """Only a client with ALTER on the cluster gets url, sources, losses, store_only_topics and the details of problems."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -3413,6 +3413,9 @@ class DescribeBackupResponse(_message.Message):
     LOSSES_FIELD_NUMBER: _builtins.int
     LOSS_COUNT_FIELD_NUMBER: _builtins.int
     LISTED_MS_FIELD_NUMBER: _builtins.int
+    DOWNLOAD_BYTES_FIELD_NUMBER: _builtins.int
+    STORE_ONLY_TOPICS_FIELD_NUMBER: _builtins.int
+    STORE_ONLY_TOPIC_COUNT_FIELD_NUMBER: _builtins.int
     enabled: _builtins.bool
     """Whether the cluster has an object store."""
     url: _builtins.str
@@ -3434,6 +3437,9 @@ class DescribeBackupResponse(_message.Message):
     loss_count: _builtins.int
     listed_ms: _builtins.int
     """When the cluster began its last listing of the store, which finds missing objects; 0 if there was none."""
+    download_bytes: _builtins.int
+    """What is left to download for the restored partitions that do not serve yet."""
+    store_only_topic_count: _builtins.int
     @_builtins.property
     def sources(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -3443,6 +3449,10 @@ class DescribeBackupResponse(_message.Message):
     @_builtins.property
     def losses(self) -> _containers.RepeatedCompositeFieldContainer[Global___RemoteLoss]:
         """The first 100 losses that need an operator, and the number of all."""
+
+    @_builtins.property
+    def store_only_topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The first 100 topics that are not tiered but have records only in the store, and the number of all."""
 
     def __init__(
         self,
@@ -3462,10 +3472,13 @@ class DescribeBackupResponse(_message.Message):
         losses: _abc.Iterable[Global___RemoteLoss] | None = ...,
         loss_count: _builtins.int = ...,
         listed_ms: _builtins.int = ...,
+        download_bytes: _builtins.int = ...,
+        store_only_topics: _abc.Iterable[_builtins.str] | None = ...,
+        store_only_topic_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["depends_on_source", b"depends_on_source", "downloading_partitions", b"downloading_partitions", "enabled", b"enabled", "interval_ms", b"interval_ms", "listed_ms", b"listed_ms", "loss_count", b"loss_count", "losses", b"losses", "overdue", b"overdue", "problems", b"problems", "remote_bytes", b"remote_bytes", "restore_point_ms", b"restore_point_ms", "source_bytes", b"source_bytes", "sources", b"sources", "stale", b"stale", "url", b"url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["depends_on_source", b"depends_on_source", "download_bytes", b"download_bytes", "downloading_partitions", b"downloading_partitions", "enabled", b"enabled", "interval_ms", b"interval_ms", "listed_ms", b"listed_ms", "loss_count", b"loss_count", "losses", b"losses", "overdue", b"overdue", "problems", b"problems", "remote_bytes", b"remote_bytes", "restore_point_ms", b"restore_point_ms", "source_bytes", b"source_bytes", "sources", b"sources", "stale", b"stale", "store_only_topic_count", b"store_only_topic_count", "store_only_topics", b"store_only_topics", "url", b"url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3747,6 +3760,7 @@ class RestoreRequest(_message.Message):
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTIAL_FIELD_NUMBER: _builtins.int
+    KEEP_IN_STORE_FIELD_NUMBER: _builtins.int
     url: _builtins.str
     """Empty: the cluster's own store."""
     cluster_id: _builtins.str
@@ -3762,6 +3776,10 @@ class RestoreRequest(_message.Message):
     """Needed if several topics had that name."""
     partial: _builtins.bool
     """Needed if the newest restore point is partial. True selects it, and false the newest complete one."""
+    keep_in_store: _builtins.bool
+    """Topics serve at once and read their restored records from the object store, which then has the only copy.
+    Compacted and internal topics, retry logs and dead letters are downloaded in any case.
+    """
     def __init__(
         self,
         *,
@@ -3773,10 +3791,11 @@ class RestoreRequest(_message.Message):
         validate_only: _builtins.bool = ...,
         topic_id: _builtins.str = ...,
         partial: _builtins.bool | None = ...,
+        keep_in_store: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "_partial", b"_partial", "at_ms", b"at_ms", "partial", b"partial"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "_partial", b"_partial", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "new_name", b"new_name", "partial", b"partial", "topic", b"topic", "topic_id", b"topic_id", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "_partial", b"_partial", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "keep_in_store", b"keep_in_store", "new_name", b"new_name", "partial", b"partial", "topic", b"topic", "topic_id", b"topic_id", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__at_ms: _TypeAlias = _typing.Literal["at_ms"]  # noqa: Y015
     _WhichOneofArgType__at_ms: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms"]  # noqa: Y015

@@ -25,7 +25,7 @@ from ottla.v1 import admin_pb2 as pb
 
 DEFAULT_TIMEOUT_S, MAX_TIMEOUT_S = 60.0, 3600.0
 RESPONSE_RESERVE_S = 3.0
-PROBLEMS_MAX, LOSSES_MAX = 10, 100
+PROBLEMS_MAX, LOSSES_MAX, TOPICS_MAX = 10, 100, 100
 
 
 class BackupServices(NamedTuple):
@@ -56,6 +56,10 @@ class GrpcBackups(GrpcTransactionAdmin):
             downloading_partitions=status.downloading_partitions,
             stale=not is_current,
         )
+        if status.download_bytes:
+            response.download_bytes = max(status.download_bytes - await self._backups.storage.downloaded_bytes(), 0)
+        store_only = await self._backups.storage.store_only_topics()
+        response.store_only_topic_count = len(store_only)
         losses = [loss for loss in status.losses if loss.needs_operator]
         response.loss_count = len(losses)
         problems = [*map(str, (losses or status.losses)[:PROBLEMS_MAX]), *status.problems]
@@ -65,6 +69,7 @@ class GrpcBackups(GrpcTransactionAdmin):
         if self._may_see_stores(context):
             response.url = status.url
             response.sources.extend(status.sources)
+            response.store_only_topics.extend(store_only[:TOPICS_MAX])
             response.problems.extend(problems)
             response.losses.extend(map(_remote_loss, losses[:LOSSES_MAX]))
         elif problems:
@@ -152,7 +157,15 @@ class GrpcBackups(GrpcTransactionAdmin):
         topic_id = await _topic_id(context, request.topic_id) if request.topic_id else None
         partial = request.partial if request.HasField("partial") else None
         restore = Restore(
-            request.url, request.cluster_id, at_ms, topic, new_name, request.validate_only, topic_id, partial
+            request.url,
+            request.cluster_id,
+            at_ms,
+            topic,
+            new_name,
+            request.validate_only,
+            topic_id,
+            partial,
+            request.keep_in_store,
         )
         caller, resource = self._caller(context), f"topic:{new_name or topic}" if topic else "cluster:"
         origin = f"{topic or 'everything'} from {url}"

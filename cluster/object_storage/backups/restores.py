@@ -4,12 +4,15 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from ottla.cluster.object_storage.backups.catalog import Catalog, KnownLoss, SavedMetadata
 from ottla.cluster.object_storage.backups.restore_points import NAMED_MAX, partition_names
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
-from ottla.cluster.object_storage.messages import Restore, StorageReply
-from ottla.cluster.object_storage.stores import StoreCheck
+from ottla.cluster.object_storage.messages import DescribeDownloads, Restore, StoragePeers, StorageReply
+from ottla.cluster.object_storage.stores import StoreCheck, call_nodes
+from ottla.cluster.peers.rpc import ATTEMPT_S
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError
 from ottla.kraft.metadata.replies import Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
@@ -18,7 +21,7 @@ from ottla.object_store.store import DamagedObjectError
 
 
 async def restore(
-    node: StorageDependencies, catalog: Catalog, store_check: StoreCheck, request: Restore
+    node: StorageDependencies, catalog: Catalog, store_check: StoreCheck, peers: StoragePeers, request: Restore
 ) -> StorageReply:
     """Return the restore point, and notes for the user. For one topic, the counts are its own. Raises OttlaError."""
     if request.new_name and not request.topic:
@@ -40,7 +43,12 @@ async def restore(
             new_name=request.new_name or request.topic,
             validate_only=request.validate_only,
             incomplete=saved.incomplete,
+            keep_in_store=request.keep_in_store,
+            free_bytes=await _free_bytes(node, peers),
         )
+        if not request.topic and not request.validate_only:
+            # The topics may need several entries, and must all fit before the first one is written.
+            await _submit(node, replace(change, validate_only=True))
         first = reply = await _submit(node, change)
         while reply.more:
             reply = await _submit(node, change)
@@ -76,6 +84,12 @@ def _warnings(
             "WARNING: the source checked ACLs, but this cluster has no authorizer.class.name: every client can read "
             "the restored records (docs/guides/authorization.md)."
         )
+
+
+async def _free_bytes(node: StorageDependencies, peers: StoragePeers) -> dict[int, int]:
+    live = [broker.node_id for broker in node.metadata.image.brokers.values() if not broker.fenced]
+    replies = await call_nodes(peers, dict.fromkeys(live, DescribeDownloads()), ATTEMPT_S)
+    return {node_id: reply.free_bytes for node_id, reply in zip(live, replies, strict=True)}
 
 
 async def _submit(node: StorageDependencies, change: RestoreMetadata) -> Restored:

@@ -1,17 +1,29 @@
-"""Fills the log of a restored partition that must be local. Its followers replicate the records as usual."""
+"""Fills the log of a restored partition before it serves. Its followers replicate the records as usual.
+
+The partition keeps its chains afterwards. So every restore point has its records, and their objects stay in use until
+the leader has replaced those of another store with its own uploads.
+"""
 
 import asyncio
 from functools import partial
 
+from msgspec.structs import replace
+
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.chains.object_format import Chunk
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.repairs import intact_chunks
 from ottla.cluster.object_storage.leaders.restored_offsets import offset_lowering
+from ottla.cluster.object_storage.leaders.uploads import with_epochs
+from ottla.cluster.object_storage.messages import BackupError, StorageReply
+from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
-from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.cluster.replication.partition_state import LeaderState
+from ottla.kraft.metadata.remote_log import RemoteLog, RemoteState
+from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.records.batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, empty_batch, iter_headers, seal
 from ottla.records.replaced_values import with_replaced_values
 from ottla.records.transactions import AbortedBatches
@@ -41,8 +53,14 @@ class Downloader:
                     partition, epoch, await intact_chunks(self._chains, self._commits, partition, window)
                 )
         await _until_committed(partition, epoch)
-        if window is None:
-            await self._commits.commit_log(partition, epoch, remote, RemoteLog(version=remote.version))
+        if window is not None:
+            return
+        if self._node.url and partition.topic not in RESERVED_TOPICS:
+            new = with_epochs(replace(remote, state=RemoteState.SERVING, freed_offset=0), partition)
+        else:
+            # The download may have lowered the offsets of groups, so the objects of internal topics are outdated.
+            new = RemoteLog(version=remote.version)
+        await self._commits.commit_log(partition, epoch, remote, new)
 
     async def _append(self, partition: Partition, epoch: int, chunks: list[Chunk]) -> None:
         lowering = offset_lowering(self._node.metadata.image, partition.topic)
@@ -56,6 +74,21 @@ class Downloader:
                 partition.leader_in(epoch)
             partition.append_restored(batches, self._node.clock.wall_ms())
         self._node.replicas.request_flush(partition)
+
+
+async def describe_downloads(node: StorageDependencies) -> StorageReply:
+    """Return this node's progress, and its space for further downloads. Raises BackupError."""
+    downloaded_bytes = missing_bytes = 0
+    async for partition in in_slices(list(node.replicas.partitions.values())):
+        if partition.remote.is_downloading:
+            size_bytes = min(partition.log.size_bytes, partition.remote.size_bytes)
+            missing_bytes += partition.remote.size_bytes - size_bytes
+            downloaded_bytes += size_bytes if isinstance(partition.role, LeaderState) else 0
+    try:
+        free_bytes = max(node.disk.free_bytes() - RESERVE_BYTES - missing_bytes, 0)
+    except OSError as error:
+        raise BackupError(f"the free space of {node.config.log_dir} is unknown: {error}") from error
+    return StorageReply(free_bytes=free_bytes, downloaded_bytes=downloaded_bytes)
 
 
 async def _until_committed(partition: Partition, epoch: int) -> None:

@@ -68,7 +68,7 @@ class Uploader:
             else replace(old, start_offset=offsets.start, compacted_offset=compacted_offset(partition))
         )
         chain = await self._upload_object(partition, epoch, old.chain_before(offsets.start), offsets)
-        await self._commits.commit_log(partition, epoch, old, _with_epochs(new.with_chain(chain), partition))
+        await self._commits.commit_log(partition, epoch, old, with_epochs(new.with_chain(chain), partition))
 
     async def upload_again(self, partition: Partition, epoch: int, offsets: range) -> None:
         """Replace the objects of some local offsets: of at least the first, and of all if the log was compacted."""
@@ -99,7 +99,7 @@ class Uploader:
                 new = _without_losses(new.with_chain(chain), offsets)
         if not is_unchanged():
             raise BackupError(f"{partition.name} has changed during its upload, which will be repeated")
-        await self._commits.commit_log(partition, epoch, old, _with_epochs(new, partition))
+        await self._commits.commit_log(partition, epoch, old, with_epochs(new, partition))
 
     async def upload_cut(self, partition: Partition, cut: PartitionCut) -> RemoteLog:
         """Return the remote log of a restore point.
@@ -117,7 +117,7 @@ class Uploader:
             raise BackupError(f"{partition.name} has just been compacted and trimmed")
         tail = await self._upload_tail(partition, cut, range(max(remote.end_offset, cut.start_offset), cut.end_offset))
         saved = RemoteLog(start_offset=cut.start_offset, chains=remote.chains + tail, epochs=remote.epochs)
-        return _with_epochs(saved, partition)
+        return with_epochs(saved, partition)
 
     async def _upload_tail(self, partition: Partition, cut: PartitionCut, offsets: range) -> tuple[ObjectChain, ...]:
         """Use the previous restore point's objects, up to the first transaction that has ended since."""
@@ -210,7 +210,8 @@ class Uploader:
                 raise
 
 
-def _with_epochs(log: RemoteLog, partition: Partition) -> RemoteLog:
+def with_epochs(log: RemoteLog, partition: Partition) -> RemoteLog:
+    """Return a remote log with the leader epochs of the partition's log."""
     uploaded = (entry for entry in partition.log.leader_epochs() if entry[1] < log.end_offset)
     epochs = LeaderEpochs(log.epochs).merged(uploaded).entries()[-EPOCHS_MAX:]
     return replace(log, epochs=tuple(epochs), leader_epoch=partition.leader_epoch)

@@ -103,7 +103,10 @@ class RestoreCheck:
         return not problems
 
     async def check_restores(self) -> None:
-        """Restore random restore points, in turn into one node and into three nodes with a fault."""
+        """Restore random restore points, in turn into one node and into three nodes with a fault.
+
+        About half of the restores keep the records in the store.
+        """
         # A time selects the newest restore point that is not later, and clocks may have been wrong.
         complete = [
             point
@@ -146,7 +149,9 @@ class RestoreCheck:
             async with asyncio.TaskGroup() as tasks, Admin(target.grpc) as admin:
                 watchers = tasks.create_task(target.watch(recorder)), tasks.create_task(observer.run())
                 await wait_while(lambda: not all(map(target.has_joined, target.ids)), TIMEOUT_S, recorder)
-                reply = await admin.restore(url, cluster_id=point.cluster_id, at_ms=point.time_ms)
+                reply = await admin.restore(
+                    url, cluster_id=point.cluster_id, at_ms=point.time_ms, keep_in_store=bool(seed % 2)
+                )
                 assert reply.restore_point.key == point.key, (reply, point)
                 await Nemesis(scenario, target, observer, recorder).inject_faults(plan_faults(scenario, seed))
                 problems += [problem async for problem in self._problems(target.grpc, point)]

@@ -91,6 +91,7 @@ def _status_lines(status: pb.DescribeBackupResponse) -> Iterator[str]:
         yield f"Uploaded records: {human(status.remote_bytes)}"
     if status.downloading_partitions:
         yield f"Restored partitions that do not serve yet: {status.downloading_partitions}"
+        yield f"Left to download: {human(status.download_bytes)}"
     if status.depends_on_source:
         yield output.dependence_text(status)
 

@@ -49,7 +49,8 @@ def status_json(status: pb.DescribeBackupResponse) -> dict[str, Any]:
     """Return the state of the backup for --json."""
     fields = {name: getattr(status, name) for name in status.DESCRIPTOR.fields_by_name}
     losses = [loss_json(loss) for loss in status.losses]
-    return fields | {"sources": list(status.sources), "problems": list(status.problems), "losses": losses}
+    lists = {name: list(fields[name]) for name in ("sources", "problems", "store_only_topics")}
+    return fields | lists | {"losses": losses}
 
 
 def loss_json(loss: pb.RemoteLoss) -> dict[str, Any]:
@@ -79,10 +80,10 @@ async def follow_restore(admin: "Admin", *, json: bool) -> pb.DescribeBackupResp
     """Wait until all partitions serve, and then until the cluster's own store, if any, has a complete backup."""
     watch = _RestoreWatch(admin)
     status = await watch.next_status(0)
-    with common.progress_bar("downloading", status.downloading_partitions) as advance:
-        while left := status.downloading_partitions:
-            status = await watch.next_status(POLL_S)
-            advance(left - status.downloading_partitions)
+    with common.progress_bar("downloading (continues after Ctrl-C)", status.download_bytes) as advance:
+        while status.downloading_partitions:
+            left, status = status.download_bytes, await watch.next_status(POLL_S)
+            advance(left - status.download_bytes)
     echo("The cluster serves all restored partitions.", err=json)
     with common.progress_bar("copying (continues after Ctrl-C)", status.source_bytes) as advance:
         while status.enabled and (status.depends_on_source or not status.restore_point_ms):

@@ -26,6 +26,9 @@ Partial = Annotated[
         show_default=False,
     ),
 ]
+KeepInStore = Annotated[
+    bool, typer.Option("--keep-in-store", help="Serve without a download. The object store then has the only copy.")
+]
 
 
 def restore(
@@ -38,6 +41,7 @@ def restore(
     new_name: Annotated[str, typer.Option("--as", metavar="NAME", help="Another name for the restored topic.")] = "",
     topic_id: Annotated[str, typer.Option(metavar="ID", help="Chooses one of several topics that had that name.")] = "",
     partial: Partial = None,
+    keep_in_store: KeepInStore = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Check and describe the restore, but change nothing.")
     ] = False,
@@ -47,8 +51,9 @@ def restore(
 ) -> None:
     """Fill an empty cluster from a backup, or bring one topic back into a running cluster.
 
-    Records keep their offsets, and the source is only read. The command says when the cluster serves, and waits until
-    it no longer depends on the source. After an interruption, run it again.
+    Records keep their offsets, and the source is only read. A partition that is not tiered serves when it is
+    downloaded. The command waits until the cluster no longer depends on the source. After an interruption,
+    run it again.
 
     Examples: ottla restore --from s3://backups/prod; ottla restore --topic orders --as orders-old --at 2026-11-23T12:00
     """
@@ -70,6 +75,7 @@ def restore(
                     validate_only=dry_run,
                     topic_id=topic_id,
                     partial=partial,
+                    keep_in_store=keep_in_store,
                 )
         except BrokerError as error:
             if topic and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:

@@ -45,7 +45,7 @@ def restored(log: Log, admin: Admin) -> None:
     """Replace the topic by a restored copy, in which the open transactions are aborted."""
     log.upload()
     name = log.target.name()
-    admin.restore(topic=log.topic, new_name=name)
+    admin.restore(topic=log.topic, new_name=name, keep_in_store=True)
     abort_open_transactions(log)
     log.topic = name
     log.target.until(lambda: not log.target.metadata(name).topics[0].error_code and log.end_offset() > 0)

@@ -8,6 +8,8 @@ from itertools import count
 from typing import Any
 from unittest.mock import patch
 
+from ottla import Admin
+from ottla.client.channels import CHANNELS
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.object_storage.backups import garbage_collection
 from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
@@ -22,10 +24,12 @@ from ottla.kraft.metadata.records import CLUSTER
 from ottla.kraft.metadata.replies import ConfigsAltered, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, ControllerRequest, CreateTopics, NewTopic
 from ottla.lab.object_store import SimObjectStores
+from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
 from ottla.storage.errors import OffsetOutOfRangeError
+from tests.cluster.security.authorization.secured import BOOTSTRAP
 from tests.simulation.brokers import TOPIC
 from tests.simulation.transactions.clients import TransactionCluster, retried
 from tests.support.callers import ANYBODY
@@ -239,10 +243,18 @@ async def backed_up_cluster(
 
 
 @asynccontextmanager
-async def restored(source: BackedUpCluster, url: str = URL) -> AsyncIterator[BackedUpCluster]:
+async def connected(**options: Any) -> AsyncIterator[tuple[BackedUpCluster, Admin]]:
+    async with backed_up_cluster(**options) as cluster:
+        CHANNELS.set(SimChannels(cluster))
+        async with Admin(BOOTSTRAP) as admin:
+            yield cluster, admin
+
+
+@asynccontextmanager
+async def restored(source: BackedUpCluster, url: str = URL, **options: Any) -> AsyncIterator[BackedUpCluster]:
     await source.stop()
     async with backed_up_cluster(seed=2, stores=source.stores, url=url) as cluster:
-        await cluster.restore()
+        await cluster.restore(**options)
         yield cluster
 
 

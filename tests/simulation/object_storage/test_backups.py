@@ -40,8 +40,8 @@ from tests.simulation.object_storage.backed_up import (
 pytestmark = pytest.mark.virtual_time
 
 
-@pytest.mark.parametrize("url", [URL, "az://other", ""])
-async def test_a_restore_has_everything_and_leaves_the_source_alone(url: str) -> None:
+@pytest.mark.parametrize(("url", "keep_in_store"), [(URL, False), (URL, True), ("az://other", False), ("", False)])
+async def test_a_restore_has_everything_and_leaves_the_source_alone(url: str, keep_in_store: bool) -> None:
     """redpanda#10297, redpanda#13727."""
     async with backed_up_cluster(3) as source:
         every_key = {key: TOPIC_KEYS[key].default_text for key in sorted(TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS)}
@@ -61,7 +61,7 @@ async def test_a_restore_has_everything_and_leaves_the_source_alone(url: str) ->
         await source.back_up()
         await source.write("lost")
         old, objects = source.broker.image, dict(source.stores.objects)
-        async with restored(source, url) as cluster:
+        async with restored(source, url, keep_in_store=keep_in_store) as cluster:
             new = cluster.broker.image
             assert all((old.acls, old.scram_credentials, old.quotas))
             assert (new.acls, new.scram_credentials, new.quotas) == (old.acls, old.scram_credentials, old.quotas)
@@ -78,12 +78,12 @@ async def test_a_restore_has_everything_and_leaves_the_source_alone(url: str) ->
             assert await cluster.read() == numbered(range(5, 50))
 
 
-async def test_a_restored_topic_serves_before_anything_is_downloaded() -> None:
+async def test_a_topic_that_stays_in_the_store_serves_before_anything_is_downloaded() -> None:
     async with backed_up_cluster() as source:
         await source.create({})
         await source.fill(range(20))
         point = await source.back_up()
-        async with restored(source) as cluster:
+        async with restored(source, keep_in_store=True) as cluster:
             cluster.stores.is_down = True
             await cluster.fill(range(20, 22))
             status = await cluster.broker.object_storage.status()
@@ -326,7 +326,8 @@ async def test_a_restored_copy_keeps_only_its_own_part_of_the_objects() -> None:
         await cluster.create({})
         await cluster.fill(range(2))
         await cluster.back_up()
-        assert "a copy of the present" in "".join((await cluster.restore(topic=TOPIC, new_name="copy")).notes)
+        reply = await cluster.restore(topic=TOPIC, new_name="copy", keep_in_store=True)
+        assert "a copy of the present" in "".join(reply.notes)
         await cluster.fill(range(2, 80))
         await cluster.back_up()
         await cluster.delete_before(79)
@@ -358,7 +359,7 @@ async def test_a_restored_topic_that_becomes_compacted_keeps_its_tombstones() ->
         await source.create({})
         await source.write("deleted", key="a")
         await source.back_up()
-        async with restored(source) as cluster:
+        async with restored(source, keep_in_store=True) as cluster:
             await cluster.configure(COMPACTED)
             await cluster.write(None, key="a")
             for first in range(2, 82, 20):

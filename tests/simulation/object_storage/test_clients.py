@@ -10,7 +10,6 @@ import pytest
 from ottla import Admin, Consumer
 from ottla.cli.backup.output import exact_time, follow_restore
 from ottla.cli.records import milliseconds
-from ottla.client.channels import CHANNELS
 from ottla.client.errors import BrokerError
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.records import TopicPartition
@@ -29,7 +28,6 @@ from ottla.kraft.metadata.acls import Operation
 from ottla.kraft.metadata.records import RemoteLogRecord
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.remote_log import RemoteLog
-from ottla.lab.sim_channels import SimChannels
 from ottla.v1 import admin_pb2, messaging_pb2
 from ottla.wire.messages import incremental_alter_configs as kafka
 from tests.cluster.security.authorization.secured import (
@@ -41,14 +39,7 @@ from tests.cluster.security.authorization.secured import (
     secured_node,
 )
 from tests.simulation.brokers import TOPIC
-from tests.simulation.object_storage.backed_up import (
-    COMPACTED,
-    LIMIT_S,
-    TIERED,
-    URL,
-    BackedUpCluster,
-    backed_up_cluster,
-)
+from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S, TIERED, URL, BackedUpCluster, connected
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
@@ -56,14 +47,6 @@ pytestmark = pytest.mark.virtual_time
 FIRST = TopicPartition(TOPIC, 0)
 ALL_BROKERS = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
 WITH_PASSWORD = "s3://key:swordfish@bucket/prefix"
-
-
-@asynccontextmanager
-async def connected(**options: Any) -> AsyncIterator[tuple[BackedUpCluster, Admin]]:
-    async with backed_up_cluster(**options) as cluster:
-        CHANNELS.set(SimChannels(cluster))
-        async with Admin(BOOTSTRAP) as admin:
-            yield cluster, admin
 
 
 @asynccontextmanager

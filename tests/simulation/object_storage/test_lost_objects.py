@@ -204,15 +204,17 @@ async def test_a_deleted_topic_is_restored_from_the_previous_store() -> None:
         assert await cluster.read() == {0: "v"}
 
 
-@pytest.mark.parametrize("url", [URL, ""], ids=["copy", "download"])
+@pytest.mark.parametrize("keep_in_store", [True, False], ids=["copy", "download"])
 @pytest.mark.parametrize("index", [0, 2, -1])
-async def test_a_restore_waits_at_a_lost_object_until_the_operator_accepts_the_loss(url: str, index: int) -> None:
+async def test_a_restore_waits_at_a_lost_object_until_the_operator_accepts_the_loss(
+    keep_in_store: bool, index: int
+) -> None:
     async with backed_up_cluster() as source:
         await source.create({})
         await source.fill(range(80))
         await source.back_up()
         lost = source.lose_object(index)
-        async with restored(source, url) as cluster:
+        async with restored(source, keep_in_store=keep_in_store) as cluster:
             assert await cluster.accept_losses() == [lost]
             await cluster.until_independent()
             await cluster.fill(range(80, 82))
@@ -225,7 +227,7 @@ async def test_a_restore_continues_after_its_source_has_vanished_half_way() -> N
         await source.fill(range(80))
         await source.back_up()
         lost, source_id = source.lose_object(2), source.broker.image.cluster_id
-        async with restored(source) as cluster:
+        async with restored(source, keep_in_store=True) as cluster:
             await cluster.until_problem("accept-loss")
             for key in [key for key in cluster.stores.objects if source_id in key]:
                 del cluster.stores.objects[key]

@@ -245,7 +245,7 @@ async def test_a_topic_that_is_restored_within_its_store_is_read_back() -> None:
         point = await cluster.back_up()
         await cluster.change(q.DeleteTopics(names=(TOPIC,)))
         cluster.lose_object(0)
-        await cluster.restore(topic=TOPIC)
+        await cluster.restore(topic=TOPIC, keep_in_store=True)
         await cluster.until_problem("offsets 0 to 0 of t-0")
         notes = (await cluster.restore(topic=TOPIC, new_name="copy", at_ms=point.time_ms, validate_only=True)).notes
         assert "lost objects" in "".join(notes)
