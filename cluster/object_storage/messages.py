@@ -12,6 +12,7 @@ from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.remote_log import RemoteLog
 
+CHECK_S = 6.0
 LeaderEpochs = list[tuple[TopicIdPartition, int]]
 
 
@@ -30,6 +31,8 @@ class CheckStore(Struct, frozen=True, tag=True):
     """Empty for the object that marks the cluster's backup, if there is one."""
     writes: bool
     """Nothing is written to the source of a restore."""
+    timeout_s: float = CHECK_S
+    """After this time, the node answers `is_unfinished`."""
 
 
 class CutStep(Struct, frozen=True, tag=True):
@@ -105,6 +108,8 @@ class StorageReply(Struct, frozen=True, omit_defaults=True):
     """The disk space that is left when the running downloads have ended."""
     downloaded_bytes: int = 0
     """The size of the logs that the node leads and still downloads."""
+    is_unfinished: bool = False
+    """Whether a check of the store needs more time."""
 
 
 StorageRequest = (

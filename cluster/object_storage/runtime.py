@@ -62,7 +62,7 @@ class StorageRuntime:
         """Answer a node. Raises OttlaError."""
         match request:
             case m.CheckStore():
-                await self.store_check.check_this_node(request)
+                return await self.store_check.check_this_node(request)
             case m.CutStep():
                 return m.StorageReply(incomplete=await self._cuts.take_step(request))
             case m.CollectCut():

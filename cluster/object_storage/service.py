@@ -139,7 +139,7 @@ class ObjectStorageService:
 
     async def check_store(self, url: str) -> None:
         """Raise OttlaError unless all live nodes can use a store and see the same one."""
-        await self.runtime.store_check.check_nodes(url)
+        await self.runtime.store_check.check_new_store(url)
 
     async def create_restore_point(self, timeout_s: float) -> m.StorageReply:
         """Write a restore point now. Raises OttlaError."""

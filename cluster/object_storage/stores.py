@@ -3,20 +3,30 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import cluster_key, logs_folder
-from ottla.cluster.object_storage.messages import BackupError, CheckStore, StoragePeers, StorageReply, StorageRequest
+from ottla.cluster.object_storage.messages import (
+    CHECK_S,
+    BackupError,
+    CheckStore,
+    StoragePeers,
+    StorageReply,
+    StorageRequest,
+)
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.remote_log import ObjectChain
+from ottla.object_store.limited_store import LimitedStore, repeated
 from ottla.object_store.opening import open_store
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
-CHECK_S = 6.0
-READS_MAX = 256
+SLOW_CHECK_S = 150.0
+"""For a node that has answered, but whose store is slow. A store that hangs fails its requests sooner."""
 
 
 class Stores:
@@ -26,11 +36,10 @@ class Stores:
         self.failed_requests = 0
         self.rng = node.rng
         self._node = node
-        self.reads = asyncio.Semaphore(READS_MAX)
-        self._open_store = lru_cache(16)(node.open_store or open_store)
+        self._open_store = lru_cache(16)(lambda url: LimitedStore((node.open_store or open_store)(url), node.rng))
 
     @contextmanager
-    def using(self, url: str) -> Iterator[ObjectStore]:
+    def using(self, url: str) -> Iterator[LimitedStore]:
         """Provide a store, and count the block's ObjectStoreError."""
         try:
             yield self._open_store(url)
@@ -75,23 +84,18 @@ async def call_nodes(
     peers: StoragePeers, requests: Mapping[int, StorageRequest], timeout_s: float
 ) -> list[StorageReply]:
     """Send a request to each node, and wait for all. Raises BackupError with the first node's error."""
-    replies, failures = await _replies_and_failures(peers, requests, timeout_s)
-    _raise_first(failures)
-    return replies
+    results = await asyncio.gather(*(_reply_or_failure(peers, *entry, timeout_s) for entry in requests.items()))
+    _raise_first({key: result for key, result in zip(requests, results, strict=True) if isinstance(result, str)})
+    return [result for result in results if not isinstance(result, str)]
 
 
-async def _replies_and_failures(
-    peers: StoragePeers, requests: Mapping[int, StorageRequest], timeout_s: float
-) -> tuple[list[StorageReply], dict[int, str]]:
-    async def call(node_id: int) -> StorageReply | str:
-        try:
-            return await peers.call(node_id, requests[node_id], timeout_s)
-        except OttlaError as error:
-            return str(error)
-
-    results = dict(zip(requests, await asyncio.gather(*map(call, requests)), strict=True))
-    replies = [result for result in results.values() if not isinstance(result, str)]
-    return replies, {node_id: result for node_id, result in results.items() if isinstance(result, str)}
+async def _reply_or_failure(
+    peers: StoragePeers, node_id: int, request: StorageRequest, timeout_s: float
+) -> StorageReply | str:
+    try:
+        return await peers.call(node_id, request, timeout_s)
+    except OttlaError as error:
+        return str(error)
 
 
 def _raise_first(failures: Mapping[int, str]) -> None:
@@ -110,6 +114,11 @@ class StoreCheck:
         self._sharing: dict[int, tuple[str, int]] = {}
         """By node id: the URL of its last successful check, and its broker epoch then."""
 
+    async def check_new_store(self, url: str) -> None:
+        """Do `check_nodes` for a client, which waits for the reason of a failure."""
+        async with time_limit(2 * CHECK_S, f"the check of {url}"):
+            await self.check_nodes(url)
+
     async def check_nodes(self, url: str) -> None:
         """Check that every live node can write, list, read and delete there. Raises ObjectStoreError, BackupError."""
         _raise_first(await self.failing_nodes(url))
@@ -119,14 +128,14 @@ class StoreCheck:
 
         Raises ObjectStoreError or BackupError if this node cannot use it.
         """
-        key, live = f"{self._probe_folder()}/probe", self._live_nodes()
+        live = self._live_nodes()
         await self._require_outside_data_directory(url)
-        with self._stores.using(url) as store:
-            async with time_limit(2 * CHECK_S, f"the check of {url}"):
-                await self._stores.require_not_emptied(store)
-                await store.put(key, b"1")
-                failures = await self._ask(live, CheckStore(url, key, writes=True))
-                await store.delete(key)
+        with self._stores.using(url) as shared:
+            store = shared.urgent()
+            await self._stores.require_not_emptied(store)
+            key = await repeated(partial(self._write_probe, store))
+            failures = await self._ask(live, CheckStore(url, key, writes=True))
+            await store.delete(key)
         self._sharing |= {node_id: (url, epoch) for node_id, epoch in live.items() if node_id not in failures}
         return failures
 
@@ -145,26 +154,45 @@ class StoreCheck:
         return {broker.node_id: broker.broker_epoch for broker in brokers if not broker.fenced}
 
     async def _ask(self, nodes: Iterable[int], request: CheckStore) -> dict[int, str]:
-        _, failures = await _replies_and_failures(self._peers, dict.fromkeys(nodes, request), CHECK_S + 1)
-        return failures
+        failures: dict[int, str] = {}
 
-    async def check_this_node(self, request: CheckStore) -> None:
+        async def ask(node_id: int) -> None:
+            # The short attempt finds a node that does not answer.
+            for timeout_s in (CHECK_S, SLOW_CHECK_S):
+                attempt = replace(request, timeout_s=timeout_s)
+                reply = await _reply_or_failure(self._peers, node_id, attempt, timeout_s + 1)
+                if isinstance(reply, str):
+                    failures[node_id] = reply
+                if isinstance(reply, str) or not reply.is_unfinished:
+                    return
+            failures[node_id] = f"the check of {request.url} took more than {SLOW_CHECK_S:g} s: check the object store"
+
+        await asyncio.gather(*map(ask, nodes))
+        return dict(sorted(failures.items()))
+
+    async def check_this_node(self, request: CheckStore) -> StorageReply:
         """Answer another node's check. Raises ObjectStoreError."""
-        with self._stores.using(request.url) as store:
-            async with time_limit(CHECK_S, f"the check of {request.url}"):
-                try:
-                    await (store.get(request.key, 0, 1) if request.key else self._stores.require_not_emptied(store))
-                except MissingObjectError:
-                    raise ObjectStoreError(
-                        f"{request.url} lacks an object that another node sees: give all nodes the same store"
-                    ) from None
-                if request.writes:
-                    await self._require_outside_data_directory(request.url)
-                    folder = self._probe_folder()
-                    await store.put(f"{folder}/probe", b"1")
-                    if not [page async for page in store.list_objects(folder) if page]:
-                        raise ObjectStoreError(f"{request.url} does not list new objects at once: use another store")
-                    await store.delete(f"{folder}/probe")
+        try:
+            with self._stores.using(request.url) as store:
+                async with asyncio.timeout(min(request.timeout_s, SLOW_CHECK_S)):
+                    await self._check(store.urgent(), request)
+        except TimeoutError:
+            return StorageReply(is_unfinished=True)
+        return StorageReply()
+
+    async def _check(self, store: ObjectStore, request: CheckStore) -> None:
+        try:
+            await (store.get(request.key, 0, 1) if request.key else self._stores.require_not_emptied(store))
+        except MissingObjectError:
+            raise ObjectStoreError(
+                f"{request.url} lacks an object that another node sees: give all nodes the same store"
+            ) from None
+        if request.writes:
+            await self._require_outside_data_directory(request.url)
+            key = await repeated(partial(self._write_probe, store))
+            if not [page async for page in store.list_objects(key.rpartition("/")[0]) if page]:
+                raise ObjectStoreError(f"{request.url} does not list new objects at once: use another store")
+            await store.delete(key)
 
     async def _require_outside_data_directory(self, url: str) -> None:
         folder, log_dir = Path(url.removeprefix("file://")), Path(self._node.config.log_dir)
@@ -193,5 +221,7 @@ class StoreCheck:
             if broker.fenced == fenced and self._sharing.get(node_id) != (url, broker.broker_epoch)
         ]
 
-    def _probe_folder(self) -> str:
-        return f"{logs_folder(self._node.cluster_id)}/probes/{self._node.random_name()}"
+    async def _write_probe(self, store: ObjectStore) -> str:
+        key = f"{logs_folder(self._node.cluster_id)}/probes/{self._node.random_name()}/probe"
+        await store.put(key, b"1")
+        return key

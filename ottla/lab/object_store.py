@@ -1,4 +1,4 @@
-"""Object stores in memory, with outages, lost responses, late writes, rollbacks, and lost or damaged objects."""
+"""Object stores in memory, with outages, throttling, slow links, late writes, rollbacks, losses and damage."""
 
 import asyncio
 import random
@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from functools import partial
+from math import inf
 from typing import TypeVar
 
 from ottla.cluster.object_storage.backups import garbage_collection, restore_points
@@ -14,11 +15,19 @@ from ottla.cluster.object_storage.chains import chain_store, object_format
 from ottla.cluster.object_storage.keys import ObjectName, cluster_key
 from ottla.cluster.object_storage.leaders import uploads
 from ottla.common.clock import wall_ms
-from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
+from ottla.object_store.store import (
+    MissingObjectError,
+    ObjectStore,
+    ObjectStoreError,
+    StoredObject,
+    ThrottledError,
+    TransientStoreError,
+)
 
 T = TypeVar("T")
 
 LATE_S = 10.0
+PACKET_BYTES, HEADER_BYTES = 16 << 10, 100
 _LISTING_INTERVAL_MS = restore_points.LISTING_INTERVAL_MS
 _SMALL_LIMITS = {
     (uploads, "CHUNK_BYTES"): 400,
@@ -55,6 +64,22 @@ def end_frequent_listings() -> None:
     restore_points.LISTING_INTERVAL_MS = _LISTING_INTERVAL_MS
 
 
+class SimLink:
+    """One direction of the link that all nodes share. Transfers take turns, as those of TCP do."""
+
+    def __init__(self) -> None:
+        self.bytes_per_s = inf
+        self._free_s = 0.0
+
+    async def transfer(self, size: int) -> None:
+        """Wait until a message with this many bytes has passed."""
+        loop, left = asyncio.get_running_loop(), size + HEADER_BYTES
+        while left > 0 and self.bytes_per_s < inf:
+            self._free_s = max(self._free_s, loop.time()) + min(left, PACKET_BYTES) / self.bytes_per_s
+            left -= PACKET_BYTES
+            await asyncio.sleep(self._free_s - loop.time())
+
+
 class SimObjectStores:
     """All stores of a simulation. Several clusters may share them."""
 
@@ -67,6 +92,11 @@ class SimObjectStores:
         """They have wrong credentials."""
         self.sorts_listings = True
         self.latency_s = 0.01
+        self.requests_per_s = inf
+        """The store answers SlowDown to the requests of all nodes above this rate."""
+        self.throttled = 0
+        self.uplink, self.downlink = SimLink(), SimLink()
+        self._tokens, self._tokens_s = 0.0, -inf
         self.failure_rate = 0.0
         """The share of requests that fail. A third of these take effect nevertheless, and a third do so later."""
         self.damage_rate = 0.0
@@ -120,7 +150,7 @@ class SimObjectStores:
         return _SimStore(self, node_id, url)
 
     async def misbehave(self) -> None:
-        """Change between health, slowness, lost requests and outages, until cancelled."""
+        """Change between health, slowness, throttling, lost requests and outages, until cancelled."""
         self.sorts_listings = self._rng.random() < 0.7
         healthy = self.is_down, self.failure_rate, self.latency_s
         try:
@@ -128,9 +158,13 @@ class SimObjectStores:
                 self.is_down = self._rng.random() < 0.1
                 self.failure_rate = self._rng.choice((0, 0, 0.01, 0.1))
                 self.latency_s = self._rng.choice((0.005, 0.005, 0.05, 0.2))
+                self.requests_per_s = self._rng.choice((inf, inf, 100, 10))
+                for link in (self.uplink, self.downlink):
+                    link.bytes_per_s = self._rng.choice((inf, inf, 200_000, 10_000))
                 await asyncio.sleep(self._rng.uniform(0.1, 3))
         finally:
             self.is_down, self.failure_rate, self.latency_s = healthy
+            self.requests_per_s = self.uplink.bytes_per_s = self.downlink.bytes_per_s = inf
 
     async def damage_uploads(self) -> None:
         """Lose or damage some uploads, until cancelled."""
@@ -147,22 +181,35 @@ class SimObjectStores:
             await asyncio.sleep(self._rng.uniform(3, 15))
             self.roll_back(wall_ms() - self._rng.choice((500, 2000, 8000)))
 
-    async def request(self, node_id: int, method: str, where: str, effect: Callable[[], T]) -> T:
-        """Carry out a request, or fail. Raises ObjectStoreError."""
+    async def request(self, node_id: int, method: str, where: str, effect: Callable[[], T], size: int = 0) -> T:
+        """Carry out a request that sends `size` bytes, or fail. Raises ObjectStoreError."""
         self.requests[method] += 1
+        await self.uplink.transfer(size)
         await asyncio.sleep(self._rng.uniform(0, self.latency_s))
         if node_id in self.refused_nodes:
             raise ObjectStoreError(f"cannot {method} {where}: the store answered 403")
         if self.is_down:
-            raise ObjectStoreError(f"cannot {method} {where}: the store answered 503")
+            raise TransientStoreError(f"cannot {method} {where}: the store answered 503")
+        if not self._take_token():
+            self.throttled += 1
+            raise ThrottledError(f"cannot {method} {where}: the store answered 503 SlowDown")
         if self._rng.random() < self.failure_rate:
             delay_s = self._rng.choice((None, 0, self._rng.uniform(0, LATE_S)))
             if delay_s is not None:
                 asyncio.get_running_loop().call_later(delay_s, effect, context=Context())
-            raise ObjectStoreError(f"cannot {method} {where}: no response")
+            raise self._rng.choice((ObjectStoreError, TransientStoreError))(f"cannot {method} {where}: no response")
         result = effect()
         await asyncio.sleep(self._rng.uniform(0, self.latency_s))
         return result
+
+    def _take_token(self) -> bool:
+        if self.requests_per_s == inf:
+            return True
+        now_s, rate = asyncio.get_running_loop().time(), self.requests_per_s
+        self._tokens, self._tokens_s = min(rate, self._tokens + min(now_s - self._tokens_s, 1) * rate), now_s
+        has_token = self._tokens >= 1
+        self._tokens -= has_token
+        return has_token
 
 
 class _SimStore(ObjectStore):
@@ -176,14 +223,16 @@ class _SimStore(ObjectStore):
         where, now_ms = f"{self.url}/{key}", wall_ms()
         is_same = where in self._stores.originals or self._objects.get(where, (data,))[0] == data
         assert is_same, f"{where} gets other content (redpanda#9597)"
-        await self._request("put", where, lambda: self._stores.store_object(where, data, now_ms))
+        await self._request("put", where, lambda: self._stores.store_object(where, data, now_ms), len(data))
 
     async def get(self, key: str, start: int, size: int) -> memoryview:
         where = f"{self.url}/{key}"
         stored = await self._request("get", where, lambda: self._objects.get(where))
         if stored is None:
             raise MissingObjectError(f"{where} does not exist")
-        return memoryview(stored[0])[start : start + size]
+        data = memoryview(stored[0])[start : start + size]
+        await self._stores.downlink.transfer(len(data))
+        return data
 
     async def list_objects(self, folder: str) -> AsyncIterator[list[StoredObject]]:
         prefix = f"{self.url}/{folder}/"
@@ -192,6 +241,7 @@ class _SimStore(ObjectStore):
             for where, (data, modified_ms) in (await self._request("list", prefix, self._objects.copy)).items()
             if where.startswith(prefix)
         ]
+        await self._stores.downlink.transfer(sum(len(stored.key) for stored in listed))
         # Most stores sort their keys, but none has to.
         yield sorted(listed) if self._stores.sorts_listings else listed
 

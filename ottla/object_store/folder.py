@@ -14,7 +14,7 @@ from threading import Thread
 from typing import TypeVar
 
 from ottla.common.fsync import sync_file, sync_folder
-from ottla.object_store.limits import PAGE_OBJECTS, checked_key, request_timeout_s
+from ottla.object_store.limits import PAGE_OBJECTS, checked_key
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
 T = TypeVar("T")
@@ -38,10 +38,10 @@ class FolderStore(ObjectStore):
         self._thread_slots = asyncio.Semaphore(THREADS_MAX)
 
     async def put(self, key: str, data: bytes) -> None:
-        await self._run("write", key, lambda path: self._write(path, data), len(data))
+        await self._run("write", key, lambda path: self._write(path, data))
 
     async def get(self, key: str, start: int, size: int) -> memoryview:
-        return memoryview(await self._run("read", key, lambda path: _read(path, start, size), size))
+        return memoryview(await self._run("read", key, lambda path: _read(path, start, size)))
 
     async def check_folder(self, key: str) -> None:
         """Raise ObjectStoreError if the store's folder is missing, as when it is not mounted. The error names `key`."""
@@ -55,8 +55,8 @@ class FolderStore(ObjectStore):
     async def delete(self, key: str) -> None:
         await self._run("delete", key, self._delete)
 
-    async def _run(self, action: str, key: str, work: Callable[[Path], T], size: int = 0) -> T:
-        path, loop, timeout_s = self._root / checked_key(key), asyncio.get_running_loop(), request_timeout_s(size)
+    async def _run(self, action: str, key: str, work: Callable[[Path], T]) -> T:
+        path, loop = self._root / checked_key(key), asyncio.get_running_loop()
         result: Future[T] = Future()
         result.set_running_or_notify_cancel()
 
@@ -68,20 +68,19 @@ class FolderStore(ObjectStore):
             with suppress(RuntimeError):  # The loop has been closed.
                 loop.call_soon_threadsafe(self._thread_slots.release)
 
+        await self._thread_slots.acquire()
         try:
-            async with asyncio.timeout(timeout_s):
-                await self._thread_slots.acquire()
-                try:
-                    Thread(target=run, name="object store", daemon=True).start()
-                except RuntimeError as error:
-                    self._thread_slots.release()
-                    raise ObjectStoreError(
-                        f"cannot {action} {self.url}/{key}: {error}; check the process's limits for threads and memory"
-                    ) from None
-                return await asyncio.wrap_future(result)
+            Thread(target=run, name="object store", daemon=True).start()
+        except RuntimeError as error:
+            self._thread_slots.release()
+            raise ObjectStoreError(
+                f"cannot {action} {self.url}/{key}: {error}; check the process's limits for threads and memory"
+            ) from None
+        try:
+            return await asyncio.wrap_future(result)
         except OSError as error:
             raise ObjectStoreError(
-                f"cannot {action} {self.url}/{key}: {error.strerror or f'no response within {timeout_s:g} s'}; "
+                f"cannot {action} {self.url}/{key}: {error.strerror or type(error).__name__}; "
                 "check the folder's mount, permissions and free space"
             ) from None
 

@@ -14,6 +14,14 @@ class ObjectStoreError(OttlaError):
     retry_after_ms = 500
 
 
+class ThrottledError(ObjectStoreError):
+    """The store has refused a request because of its load. The request had no effect."""
+
+
+class TransientStoreError(ObjectStoreError):
+    """A request failed in a way that another one may not: by a server error, a broken connection or a slow link."""
+
+
 class MissingObjectError(ObjectStoreError):
     """The store has no object with this key."""
 
@@ -34,7 +42,7 @@ class StoredObject(NamedTuple):
 class ObjectStore(Protocol):
     """The objects below one URL. Keys are relative to it, with `/` between their parts.
 
-    Every method ends in bounded time and raises ObjectStoreError, whose message has no credentials.
+    Every method raises ObjectStoreError, whose message has no credentials. Only `LimitedStore` bounds their time.
     """
 
     url: str

@@ -22,6 +22,7 @@ from ottla.cluster.object_storage.keys import ObjectName
 from ottla.cluster.object_storage.stores import Stores
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import Loss, ManifestEntry, ObjectChain, RemoteLog, entry_without_object, overlap
+from ottla.object_store.limited_store import repeated
 from ottla.object_store.store import DamagedObjectError, MissingObjectError, ObjectStore, ObjectStoreError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 from ottla.storage.work_steps import yield_to_loop
@@ -149,9 +150,8 @@ class ChainStore:
         errors: dict[str, ObjectStoreError] = {}
         for url in self._urls(chain):
             try:
-                async with self.stores.reads:
-                    with self.stores.using(url) as store:
-                        return await read(store)
+                with self.stores.using(url) as store:
+                    return await read(store)
             except ObjectStoreError as error:
                 errors[url] = error
         raise next((error for error in errors.values() if not isinstance(error, LOST)), errors[chain.url])
@@ -207,7 +207,7 @@ class ChainStore:
         self, url: str, folder: str, chunks: Sequence[Chunk], leader_epoch: int, now_ms: int
     ) -> ObjectChain:
         """Upload the first object of a chain."""
-        entries = await self._upload(url, folder, [], chunks, leader_epoch)
+        entries = await repeated(lambda: self._upload(url, folder, [], chunks, leader_epoch))
         root = summary(entries[-1].name, entries)
         return ObjectChain(url, folder, root.base_offset, root.end_offset, entries[0], root, now_ms)
 
@@ -215,13 +215,13 @@ class ChainStore:
         """Upload the next object of a chain. Raises one of LOST if its last object is."""
         previous = await self.manifest(chain, chain.root.name)
         previous = [entry for entry in previous if entry.end_offset > chain.first.base_offset]
-        entries = await self._upload(chain.url, chain.folder, previous, chunks, leader_epoch)
+        entries = await repeated(lambda: self._upload(chain.url, chain.folder, previous, chunks, leader_epoch))
         return replace(chain, end_offset=entries[-1].end_offset, root=summary(entries[-1].name, entries))
 
     async def _upload(
         self, url: str, folder: str, previous: list[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int
     ) -> list[ManifestEntry]:
-        """Write an object and read it back. A store can confirm bytes that have changed on their way."""
+        """Write an object with a new key and read it back. A store can confirm bytes that have changed on the way."""
         entries, parts = encode_object(previous, chunks, leader_epoch, self.stores.rng.randbytes(NONCE_BYTES))
         key, data = f"{folder}/{entries[-1].name}", BytesIO()
         for part in parts:

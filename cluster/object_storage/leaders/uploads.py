@@ -29,7 +29,10 @@ CHUNK_BYTES = 1 << 20
 OBJECT_BYTES = 8 << 20
 OBJECT_CHUNKS_MAX = 64
 UPLOADS_MAX, SMALL_UPLOADS_MAX = 4, 16
-"""A restore point uploads a little of every active partition, which takes time but no memory."""
+"""They bound the memory of the objects. `LimitedStore` decides how many of them are sent at a time.
+
+A restore point uploads a little of every active partition, which takes time but no memory.
+"""
 FAILURE_PAUSE_S = 1.0
 EPOCHS_MAX = 32
 TAIL_CHAINS_MAX = 32

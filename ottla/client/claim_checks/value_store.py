@@ -4,6 +4,7 @@ import os
 from collections.abc import Sequence
 from hashlib import sha256
 from io import BytesIO
+from random import Random
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -18,7 +19,7 @@ from ottla.errors import OttlaError
 from ottla.records.record import Header
 
 if TYPE_CHECKING:
-    from ottla.object_store.store import ObjectStore
+    from ottla.object_store.limited_store import LimitedStore
 
 COPY_STEP_BYTES = 1 << 20
 
@@ -33,16 +34,24 @@ class ValueStore:
 
     async def upload(self, topic: str, value: bytes, headers: Sequence[Header]) -> tuple[bytes, list[Header]]:
         """Store a value; return the value and headers of its record. Raises ClaimCheckError, RecordTooLargeError."""
-        assert self._objects is not None, "the caller checks the URL"
+        from ottla.object_store.limited_store import repeated
+
+        objects = self._objects
+        assert objects is not None, "the caller checks the URL"
         if len(value) > self.max_bytes:
             raise RecordTooLargeError(
                 f"a value of {len(value)} bytes for {topic} is larger than claim.check.max.bytes, {self.max_bytes}: "
                 "raise it for the topic's readers, and then for its producers"
             )
         data, checksum = await run_in_cpu_thread(_bytes_and_checksum, value)
-        check = ClaimCheck(f"{topic}/{os.urandom(16).hex()}", len(data), checksum)
+
+        async def put() -> ClaimCheck:
+            check = ClaimCheck(f"{topic}/{os.urandom(16).hex()}", len(data), checksum)
+            await objects.put(check.key, data)
+            return check
+
         try:
-            await self._objects.put(check.key, data)
+            check = await repeated(put)
         except OttlaError as error:
             raise ClaimCheckError(f"the record was not sent: {error}", retriable=True) from error
         return msgspec.json.encode(check), [*headers, VERSION]
@@ -84,7 +93,7 @@ class ValueStore:
         return value, tuple(header for header in record.headers if header[0] != HEADER)
 
 
-async def _get(objects: "ObjectStore", check: ClaimCheck) -> memoryview:
+async def _get(objects: "LimitedStore", check: ClaimCheck) -> memoryview:
     """Return a stored value. Raises MissingObjectError only if the store is there, and ObjectStoreError."""
     from ottla.object_store.folder import FolderStore
     from ottla.object_store.store import MissingObjectError
@@ -92,16 +101,17 @@ async def _get(objects: "ObjectStore", check: ClaimCheck) -> memoryview:
     try:
         return await objects.get(check.key, 0, check.size)
     except MissingObjectError:
-        if isinstance(objects, FolderStore):
-            await objects.check_folder(check.key)
+        if isinstance(folder := objects.unlimited, FolderStore):
+            await objects.small_request(f"read {objects.url}", lambda: folder.check_folder(check.key))
         raise
 
 
-def _open(url: str) -> "ObjectStore":
+def _open(url: str) -> "LimitedStore":
+    from ottla.object_store.limited_store import LimitedStore
     from ottla.object_store.opening import open_store
 
     try:
-        return open_store(url)
+        return LimitedStore(open_store(url), Random())
     except OttlaError as error:
         raise ClientConfigError(f"claim.check.url: {error}") from None
 

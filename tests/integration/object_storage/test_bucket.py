@@ -3,14 +3,16 @@
 import asyncio
 import os
 import traceback
+from random import Random
 from typing import Any
 
 import pytest
 
 from benchmarks.seaweedfs import SeaweedFs
-from ottla.object_store import bucket, limits
+from ottla.object_store import bucket, capacity
+from ottla.object_store.limited_store import LimitedStore
 from ottla.object_store.opening import open_store
-from ottla.object_store.store import ObjectStoreError
+from ottla.object_store.store import MissingObjectError, ObjectStoreError
 from tests.ottla.object_store.contract import CHECKS, sizes
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("seaweedfs")]
@@ -18,11 +20,11 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("seaweedfs")]
 
 def failures(url: str, cause: str) -> str:
     """Check that all kinds of requests fail, but not as for a missing object; return the tracebacks."""
-    store, lines = open_store(url), []
+    store, lines = LimitedStore(open_store(url), Random(1)), []
     for request in (store.get("a", 0, 1), sizes(store, "a"), store.delete("a"), store.put("a", b"1")):
         with pytest.raises(ObjectStoreError, match=f"cannot .* {url}/a: .*({cause})") as raised:
             asyncio.run(request)
-        assert raised.type is ObjectStoreError
+        assert raised.type is not MissingObjectError
         lines += traceback.format_exception(raised.value)
     return "".join(lines)
 
@@ -60,7 +62,7 @@ def test_outages(bucket_url: str, seaweedfs: SeaweedFs, monkeypatch: pytest.Monk
     store = open_store(bucket_url)
     asyncio.run(store.put("kept", b"1"))
     with seaweedfs.paused(), monkeypatch.context() as patches:
-        patches.setattr(limits, "TIMEOUT_MIN_S", 0.1)
+        patches.setattr(capacity, "TIMEOUT_MIN_S", 0.1)
         failures(bucket_url, "no response within")
     seaweedfs.stop()
     failures(bucket_url, "Connection refused")

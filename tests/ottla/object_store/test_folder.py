@@ -4,12 +4,14 @@ import asyncio
 import os
 import threading
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
 
 from ottla.common import fsync
-from ottla.object_store import folder, limits
+from ottla.object_store import capacity, folder
+from ottla.object_store.limited_store import LimitedStore
 from ottla.object_store.opening import open_store
 from ottla.object_store.store import ObjectStoreError
 from tests.ottla.object_store.contract import CHECKS, sizes
@@ -42,8 +44,8 @@ def test_reads_and_deletions_leave_no_folders(tmp_path: Path) -> None:
 def test_a_hanging_mount_takes_limited_threads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     responds = threading.Event()
     monkeypatch.setattr(folder, "sync_file", lambda _: responds.wait())
-    monkeypatch.setattr(limits, "TIMEOUT_MIN_S", 0.01)
-    store, earlier_threads = open_store(f"file://{tmp_path}"), set(threading.enumerate())
+    monkeypatch.setattr(capacity, "TIMEOUT_MIN_S", 0.01)
+    store, earlier_threads = LimitedStore(open_store(f"file://{tmp_path}"), Random(1)), set(threading.enumerate())
 
     async def write() -> None:
         for _ in range(2 * folder.THREADS_MAX):
