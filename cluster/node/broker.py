@@ -420,7 +420,7 @@ class Broker:
         leaders = PartitionLeaderClient(
             self.admin, self.partitions, self.fetch, self.offsets, self.delete_records, self.rpc
         )
-        self.metadata.on_change.add(leaders.end_reads_from_old_leaders)
+        self.metadata.on_change.add(leaders.end_outdated_reads)
         dependencies = ConsumerDependencies(
             incarnation=self.incarnation,
             lease=self.lease,

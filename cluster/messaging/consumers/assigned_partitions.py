@@ -11,6 +11,7 @@ from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies, NodeDueClock
 from ottla.cluster.messaging.consumers.group_topics import GroupDeadLetterTopic
+from ottla.cluster.messaging.consumers.lost_records import LostRecords
 from ottla.cluster.messaging.consumers.member_protocol import MemberPartition
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
@@ -56,6 +57,7 @@ class AssignedPartitions:
         self.workers = self._workers.values()
         self._stopping: set[MemberPartition] = set()
         self._refusals: dict[PartitionWorker, Refusal] = {}
+        self._lost = LostRecords(node.metadata_view, consumer_changed)
         self._tasks: asyncio.TaskGroup
         self._logs: NodeLogs
         self._dead_letters: GroupDeadLetterTopic
@@ -65,7 +67,7 @@ class AssignedPartitions:
     def open(self, tasks: asyncio.TaskGroup) -> None:
         """Run the workers in these tasks."""
         self._tasks = tasks
-        self._logs = NodeLogs(self._node)
+        self._logs = NodeLogs(self._node, self._lost)
         self._dead_letters = GroupDeadLetterTopic(self._logs, self._options.subscription.group, self._node.side_topics)
 
     def cancel_workers(self) -> None:
@@ -95,7 +97,8 @@ class AssignedPartitions:
 
     def refusal(self) -> OttlaError | None:
         """Return an error for the client if a partition cannot be read, and waiting does not help."""
-        return next((refusal.to_error() for worker, refusal in self._refusals.items() if not worker.is_ready), None)
+        errors = (refusal.to_error() for worker, refusal in self._refusals.items() if not worker.is_ready)
+        return next(errors, None) or self._lost.error()
 
     # Called by the group member.
 

@@ -7,6 +7,7 @@ from functools import partial
 from ottla.cluster.event_loop.coarse_timers import Due
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.lost_records import LostRecords
 from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, ReadBatches
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
@@ -34,9 +35,17 @@ class LogTruncatedError(OttlaError):
 class NodeLogReader:
     """Reads one partition from a start offset on; implements `LogReader`."""
 
-    def __init__(self, dependencies: ConsumerDependencies, topic: str, partition: int, start: int | None) -> None:
+    def __init__(
+        self,
+        dependencies: ConsumerDependencies,
+        topic: str,
+        partition: int,
+        start: int | None,
+        lost: LostRecords | None = None,
+    ) -> None:
         """Without `start`, reading begins at the first record."""
         self._node = dependencies
+        self._lost = lost
         self._topic = topic
         self._partition = partition
         self._next = start
@@ -64,6 +73,8 @@ class NodeLogReader:
             if self.position < self._next:
                 self.position = self._next
                 return ()
+            if self._lost is not None:
+                await self._lost.until_readable(self._topic, self._partition, self._next)
             try:
                 batches, following = await self._read_batches(self._next)
             except OttlaError as error:

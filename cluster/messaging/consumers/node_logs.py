@@ -6,6 +6,7 @@ from typing import Any
 
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.lost_records import LostRecords
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.partition_leader_client import DeleteRecordsBefore, GetOffsetRange, ReadBatches
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
@@ -36,7 +37,9 @@ class _AppendedOffset:
 class NodeLogs:
     """Reads and writes any partition; implements `Logs`. Each client has its own instance."""
 
-    def __init__(self, dependencies: ConsumerDependencies) -> None:
+    def __init__(self, dependencies: ConsumerDependencies, lost: LostRecords | None = None) -> None:
+        """With `lost`, a read of lost records waits instead of failing."""
+        self._lost = lost
         self._node = dependencies
         self._orders: dict[tuple[str, int], PublishOrder] = {}
 
@@ -67,6 +70,8 @@ class NodeLogs:
         They come from the leader: a follower may not know yet that a record is committed.
         """
         while True:
+            if self._lost is not None:
+                await self._lost.until_readable(topic, partition, offset)
             try:
                 reply = await self._node.leaders.call(ReadBatches(topic, partition, offset, max_bytes))
             except OttlaError as error:
@@ -105,7 +110,7 @@ class NodeLogs:
 
     def follow(self, topic: str, partition: int, start: int | None = None) -> NodeLogReader:
         """Return a reader that starts at an offset, or at the first record."""
-        return NodeLogReader(self._node, topic, partition, start)
+        return NodeLogReader(self._node, topic, partition, start, self._lost)
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
         """Delete the records before an offset."""

@@ -5,6 +5,7 @@ from contextlib import suppress
 
 import msgspec
 
+from ottla.cluster.messaging.consumers.lost_records import confirmed_loss
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.cluster.security.caller import THIS_BROKER
@@ -87,7 +88,7 @@ class PartitionLeaderClient:
     async def call(self, query: LeaderQuery) -> LeaderAnswer:
         """Return the leader's answer. Raises the errors of `RpcEndpoint.call_target`.
 
-        A read that waits for records returns none if the leader changes.
+        A read that waits for records returns none if the leader changes, or if its records are found lost.
         """
         if not (isinstance(query, ReadBatches) and query.wait_ms):
             return await self._leaders.call_target(query, MAX_WAIT_S)
@@ -100,11 +101,12 @@ class PartitionLeaderClient:
                     del self._waiting_reads[wait]
         return LeaderAnswer(next_offset=query.offset)
 
-    def end_reads_from_old_leaders(self, old: MetadataImage, new: MetadataImage) -> None:
-        """End the waiting reads whose leader has changed. One that hangs would hold them until their timeout."""
+    def end_outdated_reads(self, old: MetadataImage, new: MetadataImage) -> None:
+        """End the waiting reads whose leader has changed or whose records are lost. They would last until a timeout."""
         for wait, read in self._waiting_reads.items():
             before, after = (image.partition(read.topic, read.partition) for image in (old, new))
-            if before and after and before.leader != after.leader and not wait.expired():
+            has_moved = before and after and before.leader != after.leader
+            if (has_moved or confirmed_loss(new, read.topic, read.partition, read.offset)) and not wait.expired():
                 wait.reschedule(0)
 
     async def handle_rpc(self, query: LeaderQuery) -> LeaderAnswer:

@@ -5,7 +5,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+import grpc
 import pytest
+from structlog.testing import capture_logs
 
 from ottla import Admin, Consumer
 from ottla.cli.backup.output import exact_time, follow_restore
@@ -16,6 +18,7 @@ from ottla.client.records import TopicPartition
 from ottla.cluster.console.events.record_texts import HIDDEN, RecordTexts
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.listeners.grpc import backups
+from ottla.cluster.messaging.consumers import lost_records
 from ottla.cluster.metrics.backup_names import backup_families
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.object_storage.backups import verification
@@ -97,6 +100,66 @@ async def test_pull_continues_after_a_long_outage() -> None:
             while len(values) < 40:
                 values += await pull()
         assert values == list(range(40))
+
+
+@pytest.mark.parametrize("method", ["Pull", "Consume"])
+async def test_grpc_consumers_name_a_loss_and_skip_nothing(method: str) -> None:
+    async with connected() as (cluster, admin):
+        await cluster.create(TIERED, partitions=2)
+        for number in range(2):
+            await cluster.fill(range(40), number=number)
+            await cluster.until_remote(20, number)
+        chain = cluster.replica().remote.chains[0]
+        key = [key for key in cluster.objects() if chain.folder in key][1]
+        stored, received = cluster.stores.objects[key], {0: list[int](), 1: list[int]()}
+        lost = cluster.lose_object(cluster.objects().index(key))
+
+        def ack_ids(records: Any) -> list[str]:
+            for record in records:
+                received[record.partition].append(int(record.record.value))
+            return [record.ack_id for record in records]
+
+        async def consume(stub: Any, _: float) -> str:
+            try:
+                if method == "Consume":
+                    stream, subscription = stub.Consume(), messaging_pb2.Subscription(group="g", topics=[TOPIC])
+                    await stream.write(messaging_pb2.ConsumeRequest(subscribe=subscription))
+                while len(received[0]) < 40:
+                    if method == "Consume":
+                        await stream.write(messaging_pb2.ConsumeRequest(ack=ack_ids((await stream.read()).records)))
+                    elif acks := ack_ids(
+                        (await stub.Pull(messaging_pb2.PullRequest(group="g", topics=[TOPIC]))).records
+                    ):
+                        await stub.Acknowledge(messaging_pb2.AcknowledgeRequest(group="g", ack=acks))
+            except grpc.aio.AioRpcError as error:
+                return f"{error.code().name}: {error.details()}"
+            return ""
+
+        async with asyncio.timeout(20):
+            reason = await admin._view.ask_messaging(consume)
+        offsets = f"the offsets {lost.start} to {lost.stop - 1} of {TOPIC}-0"
+        assert reason.startswith(f"DATA_LOSS: {offsets} are lost")
+        assert "`ottla backup status`" in reason
+        assert received == {0: list(range(lost.start)), 1: list(range(40))}
+        cluster.stores.objects[key] = stored
+        await cluster.until_healthy()
+        await asyncio.sleep(lost_records.CHECK_S)
+        async with asyncio.timeout(LIMIT_S):
+            assert await admin._view.ask_messaging(consume) == ""
+        assert received[0] == list(range(40))
+
+
+async def test_the_log_names_a_loss_at_which_a_kafka_client_waits() -> None:
+    async with with_remote_records() as (cluster, _):
+        lost = cluster.lose_object(0)
+        with capture_logs() as lines:
+            for _attempt in range(200):
+                with pytest.raises(OttlaError):
+                    await cluster.fetch_once(0)
+                await asyncio.sleep(0.1)
+        (line,) = (line["error"] for line in lines if line["event"] == "remote read failed")
+        assert f"the offsets 0 to {lost.stop - 1} of {TOPIC}-0" in line
+        assert "`ottla backup status`" in line
 
 
 async def test_a_lookup_by_time_waits_for_a_slow_store() -> None:
