@@ -16,6 +16,8 @@ TIMEOUT_MIN_S = 30.0
 TIMEOUT_FACTOR = 4
 """A transfer may take this many times as long as expected, because other nodes may begin to use the link."""
 PAUSE_MIN_S, PAUSE_MAX_S = 0.05, 2.0
+DOWNLOADS_PER_UPLOAD = 3
+"""While both wait. Clients wait for downloads, and each upload needs one, too."""
 
 
 class Link:
@@ -53,8 +55,14 @@ class Capacity:
         self.requests_max: float = REQUESTS_MAX
         self.answered_s = float("-inf")
         """When the store has last accepted or throttled a request."""
+        self._downloads_in_a_row = 0
         self._pause_s = PAUSE_MIN_S
         self._halved_s = float("-inf")
+
+    @property
+    def next_link(self) -> Link:
+        """The direction whose request begins first."""
+        return self.downloads if self._downloads_in_a_row < DOWNLOADS_PER_UPLOAD else self.uploads
 
     def admits(self, link: Link, size: int) -> bool:
         """Return whether a request that transfers at most `size` bytes may begin."""
@@ -63,6 +71,7 @@ class Capacity:
     def reserve(self, link: Link, size: int) -> None:
         """Count a request until `release`. That includes its pauses, so that throttling lowers the rate."""
         self.requests += 1
+        self._downloads_in_a_row = self._downloads_in_a_row + 1 if link is self.downloads else 0
         link.in_flight_bytes += size
         link.large_requests += size > SMALL_BYTES
 

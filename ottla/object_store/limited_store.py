@@ -1,7 +1,7 @@
 """Sends requests as fast as a store takes them, waits out throttling, and ends the requests to a store that hangs."""
 
 import asyncio
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from copy import copy
@@ -58,8 +58,8 @@ class LimitedStore(ObjectStore):
         self._rng = rng
         self._is_urgent = False
         self._numbers = count()
-        self._queues = {link: deque[_Waiter]() for link in (self.capacity.uploads, self.capacity.downloads, None)}
-        """Small requests have their own, so that they do not wait behind transfers."""
+        self._queues = defaultdict[tuple[Link, bool], deque[_Waiter]](deque)
+        """By direction, and by whether the requests are small. Those do not wait behind transfers."""
 
     def urgent(self) -> "LimitedStore":
         """Return this store for a few small requests that must not wait for others."""
@@ -140,21 +140,23 @@ class LimitedStore(ObjectStore):
 
         try:
             async with asyncio.timeout(attempt.timeout_s):
-                await (run_until_first_ends(transfer(), self._watch()) if attempt.size > SMALL_BYTES else transfer())
+                await (
+                    run_until_first_ends(transfer(), self._watch(action)) if attempt.size > SMALL_BYTES else transfer()
+                )
         except TimeoutError:
             failure = f"cannot {action}: no response within {attempt.timeout_s:g} s; check the store and its connection"
             raise TransientStoreError(failure) if self.capacity.timed_out(attempt) else self._stalled(failure) from None
         return results[0]
 
-    async def _watch(self) -> None:
+    async def _watch(self, action: str) -> None:
         """Raise ObjectStoreError when the store no longer answers."""
         while True:
             await asyncio.sleep(SILENCE_S)
             if asyncio.get_running_loop().time() - self.capacity.answered_s >= SILENCE_S:
                 try:
                     await self.urgent().get("ping", 0, 1)
-                except (StoreStalledError, TransientStoreError):
-                    raise
+                except (StoreStalledError, TransientStoreError) as error:
+                    raise type(error)(f"cannot {action}: the store does not answer ({error})") from None
                 except ObjectStoreError:
                     # The object does not exist, or this client may not read it.
                     self.capacity.answered_s = asyncio.get_running_loop().time()
@@ -170,7 +172,7 @@ class LimitedStore(ObjectStore):
     @asynccontextmanager
     async def _turn(self, link: Link, size: int, *, is_small: bool) -> AsyncIterator[None]:
         waiter = _Waiter(next(self._numbers), link, size, asyncio.get_running_loop().create_future())
-        queue = self._queues[None if is_small else link]
+        queue = self._queues[link, is_small]
         if self._is_urgent:
             self._admit(waiter)
         else:
@@ -191,10 +193,11 @@ class LimitedStore(ObjectStore):
     def _admit_waiters(self) -> None:
         while queues := [
             queue
-            for link, queue in self._queues.items()
-            if queue and self.capacity.admits(queue[0].link, queue[0].size if link else 0)
+            for (link, is_small), queue in self._queues.items()
+            if queue and self.capacity.admits(link, 0 if is_small else queue[0].size)
         ]:
-            self._admit(min(queues, key=lambda queue: queue[0].number).popleft())
+            first = min(queues, key=lambda queue: (queue[0].link is not self.capacity.next_link, queue[0].number))
+            self._admit(first.popleft())
 
     def _admit(self, waiter: _Waiter) -> None:
         if not waiter.turn.cancelled():

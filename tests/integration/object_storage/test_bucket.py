@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from benchmarks.seaweedfs import SeaweedFs
-from ottla.object_store import bucket, capacity
+from ottla.object_store import bucket, capacity, limited_store
 from ottla.object_store.limited_store import LimitedStore
 from ottla.object_store.opening import open_store
 from ottla.object_store.store import MissingObjectError, ObjectStoreError
@@ -63,6 +63,7 @@ def test_outages(bucket_url: str, seaweedfs: SeaweedFs, monkeypatch: pytest.Monk
     asyncio.run(store.put("kept", b"1"))
     with seaweedfs.paused(), monkeypatch.context() as patches:
         patches.setattr(capacity, "TIMEOUT_MIN_S", 0.1)
+        patches.setattr(limited_store, "SILENCE_S", 0.1)
         failures(bucket_url, "no response within")
     seaweedfs.stop()
     failures(bucket_url, "Connection refused")

@@ -7,6 +7,7 @@ from typing import Any
 
 import grpc
 import pytest
+import structlog
 from structlog.testing import capture_logs
 
 from ottla import Admin, Consumer
@@ -151,14 +152,15 @@ async def test_grpc_consumers_name_a_loss_and_skip_nothing(method: str) -> None:
 
 async def test_the_log_names_a_loss_at_which_a_kafka_client_waits() -> None:
     async with with_remote_records() as (cluster, _):
-        lost = cluster.lose_object(0)
+        cluster.lose_object(0)
+        structlog.reset_defaults()
         with capture_logs() as lines:
             for _attempt in range(200):
                 with pytest.raises(OttlaError):
                     await cluster.fetch_once(0)
                 await asyncio.sleep(0.1)
         (line,) = (line["error"] for line in lines if line["event"] == "remote read failed")
-        assert f"the offsets 0 to {lost.stop - 1} of {TOPIC}-0" in line
+        assert line.startswith(f"the offsets 0 to 3 of {TOPIC}-0 cannot be read")
         assert "`ottla backup status`" in line
 
 

@@ -87,6 +87,18 @@ async def test_transfers_follow_a_link_that_becomes_slow(bytes_per_s: int) -> No
     assert now_s() - began_s < 1.5 * 8 * len(OBJECT) / bytes_per_s
 
 
+async def test_a_reader_does_not_wait_behind_all_throttled_uploads() -> None:
+    stores, store = limited_store()
+    stores.requests_per_s = 50
+    writing, began_s = asyncio.gather(*(store.put(f"{number}", b"1") for number in range(1000))), now_s()
+    await until(lambda: f"{URL}/0" in stores.objects, 5, "the first object")
+    for _ in range(50):
+        await store.get("0", 0, 1)
+    assert not writing.done()
+    assert now_s() - began_s < 0.7 * 1000 / 50
+    await writing
+
+
 async def test_a_fast_store_gets_many_requests_again_after_throttling() -> None:
     stores, store = limited_store()
     stores.requests_per_s, stores.latency_s, began_s = 50, 0.05, now_s()
