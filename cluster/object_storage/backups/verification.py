@@ -1,22 +1,35 @@
 """Reads a restore point back from its store, a part with each request, so that the client can show progress."""
 
 import asyncio
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import NamedTuple
 
 from ottla.cluster.object_storage.backups.catalog import Catalog
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.chains.lost_objects import LostObjects
-from ottla.cluster.object_storage.chains.reading_back import read_back
+from ottla.cluster.object_storage.chains.reading_back import ReadBack, read_back
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.image import MetadataImage, TopicImage
+from ottla.kraft.metadata.remote_log import RemoteLog
 
 PART_S = 1.0
 PROBLEMS_MAX = 100
+GROUP_LOGS, GROUP_BYTES = 16, 1 << 20
+
+
+class _Log(NamedTuple):
+    """A partition of a restore point."""
+
+    position: int
+    topic: TopicImage
+    number: int
+    log: RemoteLog
 
 
 class VerifiedPart(NamedTuple):
@@ -66,19 +79,45 @@ class Verifier:
         loop, chains = asyncio.get_running_loop(), ChainStore(self._catalog.stores)
         size_bytes, problems = 0, list[str]()
         deadline_s, (first, offset) = loop.time() + PART_S, position
-        for index, (topic, number, _) in islice(enumerate(image.partitions()), first, None):
-            log = image.remote_log(topic.topic_id, number)
-            offsets = range(max(offset, log.start_offset), log.end_offset)
-            part = await read_back(chains, log, offsets, limit_s=deadline_s - loop.time(), with_manifests=False)
-            size_bytes += part.size_bytes
-            problems += (
-                f"{topic.name}-{number}, offsets {loss.start_offset} to {loss.end_offset - 1}: {loss.reason}"
-                for loss in part.losses
-            )
-            if (url, point.cluster_id) == (self._node.url, self._node.cluster_id):
-                await self._commits.report_losses(TopicIdPartition(topic.topic_id, number), part.losses)
-                await self._lost_objects.note_losses(log.chains, part.losses, sequence=point.sequence)
-            if part.end_offset < offsets.stop or loop.time() > deadline_s or len(problems) >= PROBLEMS_MAX:
-                return VerifiedPart(size_bytes, problems, (index, part.end_offset))
-            offset = 0
+        logs = (
+            _Log(index, topic, number, image.remote_log(topic.topic_id, number))
+            for index, (topic, number, _) in islice(enumerate(image.partitions()), first, None)
+        )
+
+        async def read(entry: _Log) -> ReadBack | OttlaError:
+            offsets = range(max(offset if entry.position == first else 0, entry.log.start_offset), entry.log.end_offset)
+            try:
+                return await read_back(
+                    chains, entry.log, offsets, limit_s=deadline_s - loop.time(), with_manifests=False
+                )
+            except OttlaError as error:
+                return error
+
+        for group in _groups(logs):
+            for (index, topic, number, log), part in zip(group, await asyncio.gather(*map(read, group)), strict=True):
+                if isinstance(part, OttlaError):
+                    raise part
+                size_bytes += part.size_bytes
+                problems += (
+                    f"{topic.name}-{number}, offsets {loss.start_offset} to {loss.end_offset - 1}: {loss.reason}"
+                    for loss in part.losses
+                )
+                if (url, point.cluster_id) == (self._node.url, self._node.cluster_id):
+                    await self._commits.report_losses(TopicIdPartition(topic.topic_id, number), part.losses)
+                    await self._lost_objects.note_losses(log.chains, part.losses, sequence=point.sequence)
+                is_late = index == group[-1].position and loop.time() > deadline_s
+                if part.end_offset < log.end_offset or is_late or len(problems) >= PROBLEMS_MAX:
+                    return VerifiedPart(size_bytes, problems, (index, part.end_offset))
         return VerifiedPart(size_bytes, problems, None)
+
+
+def _groups(logs: Iterable[_Log]) -> Iterator[list[_Log]]:
+    """Yield the logs that are read at the same time: several small ones, or one large one."""
+    group: list[_Log] = []
+    for entry in logs:
+        if group and (len(group) >= GROUP_LOGS or sum(other.log.size_bytes for other in (*group, entry)) > GROUP_BYTES):
+            yield group
+            group = []
+        group.append(entry)
+    if group:
+        yield group

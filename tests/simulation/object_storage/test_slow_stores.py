@@ -61,6 +61,18 @@ async def test_throttling_is_waited_out(nodes: int, partitions: int, requests_pe
             assert await successor.read(number=partitions - 1) == numbered(range(2))
 
 
+async def test_small_partitions_are_verified_at_the_same_time() -> None:
+    async with backed_up_cluster() as cluster:
+        await cluster.create({}, partitions=20)
+        for number in range(20):
+            await cluster.fill(range(2), number=number)
+        point = await cluster.back_up()
+        cluster.lose_object(0)
+        cluster.stores.latency_s, began_s = 1.0, now_s()
+        assert len(await cluster.verify(point)) == 1
+        assert now_s() - began_s < 20
+
+
 async def test_a_store_that_hangs_is_a_problem() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.configure({"backup.interval.ms": "10000"}, None)
