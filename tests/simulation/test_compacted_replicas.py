@@ -188,10 +188,8 @@ async def test_a_replica_that_ends_where_an_elected_partial_copy_ends_does_not_k
         # As if the copy had only got this far.
         partial.truncate(end_offset)
         await cluster.change_assignment(4, 5, 1)
-        await cluster.kill(4)
-        await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
+        await lose_the_leader(cluster)
         await cluster.change(ElectLeaders(unclean=True))
-        cluster.heal_all()
         await cluster.start(1)
         assert await values_on(cluster, 5, 1) == {b"kept": b"new"}
         assert await values_on(cluster, 1, 5) == {b"kept": b"new"}
@@ -233,6 +231,8 @@ async def lose_the_leader(cluster: ReplicatedTopic) -> None:
     await cluster.kill(4)
     await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
     cluster.heal_all()
+    # If node 4 was the controller, it has fenced node 5 behind the cut link.
+    await until(lambda: cluster.broker.image.brokers[5].eligible, LIMIT_S, "node 5")
 
 
 @pytest.mark.parametrize("restarts", ["never", "before the election", "after the election"])
