@@ -40,7 +40,9 @@ class StorageRuntime:
         chains = ChainStore(self.stores)
         self._cuts = LeaderCuts(node)
         self._retention = Retention(node, chains, self._commits, self._cuts, self.store_check)
-        self.leaders = LeaderScheduler(node, chains, self._commits, self._cuts, self._retention, errors)
+        self.leaders = LeaderScheduler(
+            node, chains, self._commits, self._cuts, self._retention, self.store_check, errors
+        )
         self.reader = RemoteReader(node, chains, self._commits, errors)
         self.read = self.reader.read
         self.offset_for_timestamp = TimestampSearch(chains).offset_for_timestamp

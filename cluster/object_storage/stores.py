@@ -36,6 +36,7 @@ class Stores:
         self.failed_requests = 0
         self.rng = node.rng
         self._node = node
+        self._buckets_with_backup: set[str] = set()
         self._open_store = lru_cache(16)(lambda url: LimitedStore((node.open_store or open_store)(url), node.rng))
 
     @contextmanager
@@ -61,6 +62,16 @@ class Stores:
                 raise ObjectStoreError(
                     f"the backup is gone ({error}): mount or restore it, or set {URL_KEY} to a new prefix"
                 ) from None
+            if not store.url.startswith("file:"):
+                self._buckets_with_backup.add(store.url)
+
+    async def check_before_upload(self, store: ObjectStore) -> None:
+        """Raise ObjectStoreError if a store would accept an object that the other nodes do not find.
+
+        The endpoint of a bucket changes only with a restart, but a folder can lose its mount at any time.
+        """
+        if store.url not in self._buckets_with_backup:
+            await self.require_not_emptied(store)
 
     async def listing(self, url: str, folder: str) -> AsyncIterator[StoredObject]:
         """Yield the objects below a folder. Raises ObjectStoreError."""
@@ -143,6 +154,17 @@ class StoreCheck:
         """Return the live nodes that can use a store, each by itself."""
         live = self._live_nodes()
         return live.keys() - await self._ask(live, CheckStore(url, "", writes=True))
+
+    async def require_same_store(self, url: str) -> None:
+        """Raise ObjectStoreError if this node does not find the cluster's backup, but another one does."""
+        try:
+            with self._stores.using(url) as store:
+                await self._stores.require_not_emptied(store)
+        except ObjectStoreError as error:
+            if await self.nodes_with_access(url):
+                raise ObjectStoreError(
+                    f"other nodes can use {url}, but this one cannot or sees another store: check its settings"
+                ) from error
 
     async def check_readable(self, url: str, key: str) -> None:
         """Check that every live node can read an object. Raises BackupError."""

@@ -2,19 +2,24 @@
 
 The backup is healthy only if each object that the newest restore point needs was read back after its upload, and has
 not been missing or truncated in a recent listing. A listing costs one request for 1,000 objects, and reads none of them
-unless their names leave a doubt.
+unless their names leave a doubt. Between the listings of a large store, each restore point looks up its new objects.
+
+A listing cannot show a changed bit. Whoever has read one notes it in the store, and these notes reach all partitions
+that use the object: a restored topic shares the objects of its original.
 """
 
+import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from functools import partial
+from itertools import islice
 from math import inf
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
+from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore, result_or_error
 from ottla.cluster.object_storage.chains.listed_objects import ListedObjects
 from ottla.cluster.object_storage.chains.lost_objects import LostObjects
 from ottla.cluster.object_storage.chains.reading_back import add_loss
@@ -23,10 +28,14 @@ from ottla.cluster.object_storage.keys import logs_folder
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.stores import Stores
 from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.remote_log import Loss, ObjectChain, RemoteLog, overlap, without
 from ottla.object_store.limits import PAGE_OBJECTS
 from ottla.object_store.store import MissingObjectError
+
+LOOKUPS_MAX = 32
+"""How many chains are looked up at a time."""
 
 
 class Listing(NamedTuple):
@@ -38,6 +47,8 @@ class Listing(NamedTuple):
     has_losses: bool
 
 
+_Needed = dict[str, dict[ObjectChain, set[TopicIdPartition]]]
+"""By folder: the used parts of the chains, and the partitions that use each."""
 _Walk = tuple[ObjectChain, int]
 """A chain, and the hash of the objects that its folder had."""
 
@@ -58,7 +69,7 @@ class Listings:
         A repaired chain stays in doubt for good, because its names still lead to the lost object.
         """
 
-    async def list_store(self, url: str, images: Iterable[MetadataImage], objects_max: float = inf) -> Listing | None:
+    async def list_store(self, url: str, images: Sequence[MetadataImage], objects_max: float = inf) -> Listing | None:
         """Check the chains of these images that this cluster has uploaded to `url`. Raises OttlaError.
 
         Returns None if the store has more than `objects_max` objects.
@@ -71,7 +82,7 @@ class Listings:
             for chain in list(needed.get(folder, ())):
                 if not await self._losses(chain, listed, intact):
                     del needed[folder][chain]
-        has_losses = False
+        has_losses = await self._report_noted(await self._needed_chains(url, images))
         async for folder, chains in in_slices(needed.items()):
             # Not every store lists the objects of a folder one after the other.
             listed = await self._folder(url, folder) if chains else ListedObjects()
@@ -82,11 +93,55 @@ class Listings:
         self._intact = intact
         return Listing(began_ms, loss_reports, has_losses)
 
-    async def _needed_chains(
-        self, url: str, images: Iterable[MetadataImage]
-    ) -> dict[str, dict[ObjectChain, set[TopicIdPartition]]]:
-        """Return by folder the used parts of the chains, and the partitions that use each."""
-        needed: dict[str, dict[ObjectChain, set[TopicIdPartition]]] = defaultdict(lambda: defaultdict(set))
+    async def look_up_new_objects(self, url: str, image: MetadataImage, previous: MetadataImage) -> bool:
+        """Check the objects that a restore point has beyond the previous one. Returns whether it needs lost ones."""
+        needed, known = await self._needed_chains(url, [image]), await self._needed_chains(url, [previous])
+        has_losses = await self._report_noted(needed)
+        parts = iter(
+            [
+                (replace(chain, start_offset=offsets.start, end_offset=offsets.stop), identities)
+                async for folder, chains in in_slices(needed.items())
+                for chain, identities in chains.items()
+                for offsets in without(chain.offsets, (other.offsets for other in known.get(folder, ())))
+            ]
+        )
+        while group := list(islice(parts, LOOKUPS_MAX)):
+            results = await asyncio.gather(*(result_or_error(self._look_up(chain)) for chain, _ in group))
+            for (chain, identities), losses in zip(group, results, strict=True):
+                if isinstance(losses, OttlaError):
+                    raise losses
+                if losses:
+                    await self._report(chain, identities, losses)
+                    has_losses = True
+        return has_losses
+
+    async def _look_up(self, chain: ObjectChain) -> list[Loss]:
+        """Return the offsets of a chain whose objects do not have the last byte that it needs."""
+        chains, losses = ChainStore(self._stores), list[Loss]()
+        async for window in chains.windows(RemoteLog(chains=(chain,)), chain.offsets):
+            last_places = {place.entry.name: place for place in window}
+            results = await asyncio.gather(*(result_or_error(chains.look_up(place)) for place in last_places.values()))
+            errors = dict(zip(last_places, results, strict=True))
+            for place in window:
+                if isinstance(error := errors[place.entry.name], LOST):
+                    add_loss(losses, place.loss(error))
+                elif error is not None:
+                    raise error
+        return losses
+
+    async def _report_noted(self, needed: _Needed) -> bool:
+        """Let the leaders check the needed objects that anybody has found lost. Returns whether there are any."""
+        has_losses = False
+        for folder, noted in (await self._lost_objects.noted_losses()).items():
+            for chain, identities in needed.get(folder, {}).items():
+                parts = ((loss, overlap(loss.offsets, chain.offsets)) for loss in noted)
+                if losses := [Loss(part.start, part.stop, loss.reason) for loss, part in parts if part]:
+                    await self._report_to_leaders(identities, sorted(losses, key=lambda loss: loss.start_offset))
+                    has_losses = True
+        return has_losses
+
+    async def _needed_chains(self, url: str, images: Iterable[MetadataImage]) -> _Needed:
+        needed: _Needed = defaultdict(lambda: defaultdict(set))
         logs = ((key, *entry) for image in images for key, logs in image.remote_logs.items() for entry in logs.items())
         async for topic_id, number, log in in_slices(logs):
             for chain in log.chains:
@@ -138,10 +193,13 @@ class Listings:
         return losses
 
     async def _report(self, chain: ObjectChain, identities: Iterable[TopicIdPartition], losses: list[Loss]) -> None:
+        await self._report_to_leaders(identities, losses)
+        await self._lost_objects.note_losses([chain], losses)
+
+    async def _report_to_leaders(self, identities: Iterable[TopicIdPartition], losses: list[Loss]) -> None:
         for identity in sorted(identities):
             known = [loss.offsets for loss in self._node.metadata.image.remote_log(*identity).losses]
             await self._commits.report_losses(identity, [loss for loss in losses if without(loss.offsets, known)])
-        await self._lost_objects.note_losses([chain], losses)
 
 
 def _doubtful_walk(chain: ObjectChain, listed: ListedObjects) -> _Walk | None:

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
@@ -60,6 +60,8 @@ class RestorePoints:
         self._store_check = store_check
         self._without_store: Mapping[int, str] = {}
         """Why nodes have failed the check before the last restore point."""
+        self._unchecked_points = 0
+        """Counts the restore points with objects that a listing which is running may not cover."""
         self._peers = peers
         self._lock = asyncio.Lock()
         self._collections = asyncio.Queue[GarbageCollection](1)
@@ -78,6 +80,7 @@ class RestorePoints:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._collect_garbage())
             tasks.create_task(self._list_when_due())
+            tasks.create_task(self._await_nodes_without_store())
             pause_s = CHECK_S
             while True:
                 await asyncio.sleep(pause_s)
@@ -124,9 +127,7 @@ class RestorePoints:
             if store_url(image) != url:
                 raise BackupError("the object store has just changed")
             point = await self._catalog.save(image, incomplete, sequence, time_ms)
-            listing = None
-            with suppress(OttlaError), self._reporting(_NOT_LISTED):
-                listing = await self._listings.list_store(url, [image], LISTED_WITH_POINT_MAX)
+            listing = await self._check_objects(url, image, previous, stored)
             if image.restore != node.metadata.image.restore:
                 raise BackupError("the cluster has just been restored")
             last = LastRestorePoint(
@@ -141,8 +142,6 @@ class RestorePoints:
             )
             if listing is not None:
                 last = _with_listing(last, listing)
-            elif previous.url == url and not _is_restored_since(node.metadata.image, previous.listed_ms):
-                last = replace(last, listed_ms=previous.listed_ms, listed_reports=previous.listed_reports)
             await node.controller.submit(CommitRestorePoint(restore_point=last))
             took_ms = node.clock.wall_ms() - time_ms
             log.info("restore point written", key=point.key, took_ms=took_ms, incomplete=last.incomplete or None)
@@ -150,6 +149,20 @@ class RestorePoints:
             if not node.metadata.image.last_restore_point.is_damaged:
                 await self._expire(url, point, previous.time_ms)
             return point
+
+    async def _check_objects(
+        self, url: str, image: MetadataImage, previous: LastRestorePoint, stored: Iterable[RestorePoint]
+    ) -> Listing | None:
+        """Return the listing that covers the objects of a new restore point, or None if the store needs one."""
+        with suppress(OttlaError), self._reporting(_NOT_LISTED):
+            if (listing := await self._listings.list_store(url, [image], LISTED_WITH_POINT_MAX)) is not None:
+                return listing
+            for point in (point for point in stored if (point.sequence, url) == (previous.sequence, previous.url)):
+                saved = await self._catalog.load(url, point)
+                has_losses = await self._listings.look_up_new_objects(url, image, saved.image)
+                return Listing(previous.listed_ms, previous.listed_reports, has_losses)
+        self._unchecked_points += 1
+        return None
 
     async def _check_nodes(self, url: str) -> None:
         """Note the nodes that cannot use the store. If this one cannot, another voter must write the restore points."""
@@ -165,6 +178,16 @@ class RestorePoints:
                 log.warning("transferring the quorum's leadership: this node cannot use the object store")
                 node.driver.transfer_leadership(node.rng.choice(sorted(voters)))
             raise
+
+    async def _await_nodes_without_store(self) -> None:
+        """Write a restore point when all nodes can use the store again, because the next one may be far away."""
+        while True:
+            await asyncio.sleep(RETRY_S_MAX)
+            if self._without_store and self._node.controller.active and not self._lock.locked():
+                # `problems` still has the reason.
+                with suppress(OttlaError):
+                    await self._store_check.check_nodes(self._node.require_url())
+                    await self.create()
 
     async def _cut(self) -> tuple[MetadataImage, set[tuple[str, int]]]:
         now_ms = self._node.clock.now_ms()
@@ -199,6 +222,7 @@ class RestorePoints:
         """Check what the newest restore point needs, and what later ones will need of the present objects."""
         node = self._node
         before, images = node.metadata.image.last_restore_point, list[MetadataImage]()
+        unchecked_points = self._unchecked_points
         points = [] if before.is_damaged else await self._catalog.restore_points(before.url, node.cluster_id)
         for point in (point for point in points if point.sequence == before.sequence):
             images.append((await self._catalog.load(before.url, point)).image)
@@ -206,7 +230,7 @@ class RestorePoints:
         assert listing is not None
         async with self._lock:
             last = node.metadata.image.last_restore_point
-            if (last.url, last.listed_ms) == (before.url, before.listed_ms):
+            if (last.url, last.listed_ms, self._unchecked_points) == (before.url, before.listed_ms, unchecked_points):
                 await node.controller.submit(CommitRestorePoint(restore_point=_with_listing(last, listing)))
 
     async def _expire(self, url: str, newest: RestorePoint, previous_ms: int) -> None:
@@ -244,11 +268,6 @@ def partition_names(partitions: Collection[tuple[str, int]]) -> str:
 
 def _has_losses(image: MetadataImage) -> bool:
     return any(remote.losses for logs in image.remote_logs.values() for remote in logs.values())
-
-
-def _is_restored_since(image: MetadataImage, time_ms: int) -> bool:
-    """Return whether a restore has adopted objects that a listing at this time has not looked for."""
-    return any(remote.restored_ms >= time_ms for logs in image.remote_logs.values() for remote in logs.values())
 
 
 def _with_listing(point: LastRestorePoint, listing: Listing) -> LastRestorePoint:

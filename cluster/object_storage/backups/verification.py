@@ -78,14 +78,19 @@ class Verifier:
     ) -> VerifiedPart:
         loop, chains = asyncio.get_running_loop(), ChainStore(self._catalog.stores)
         size_bytes, problems = 0, list[str]()
+        is_own = (url, point.cluster_id) == (self._node.url, self._node.cluster_id)
+        noted = await self._lost_objects.noted_losses() if is_own else {}
         deadline_s, (first, offset) = loop.time() + PART_S, position
         logs = (
             _Log(index, topic, number, image.remote_log(topic.topic_id, number))
             for index, (topic, number, _) in islice(enumerate(image.partitions()), first, None)
         )
 
+        def start_offset(log: RemoteLog, index: int) -> int:
+            return max(offset if index == first else 0, log.start_offset)
+
         async def read(entry: _Log) -> ReadBack | OttlaError:
-            offsets = range(max(offset if entry.position == first else 0, entry.log.start_offset), entry.log.end_offset)
+            offsets = range(start_offset(entry.log, entry.position), entry.log.end_offset)
             try:
                 return await read_back(
                     chains, entry.log, offsets, limit_s=deadline_s - loop.time(), with_manifests=False
@@ -102,12 +107,14 @@ class Verifier:
                     f"{topic.name}-{number}, offsets {loss.start_offset} to {loss.end_offset - 1}: {loss.reason}"
                     for loss in part.losses
                 )
-                if (url, point.cluster_id) == (self._node.url, self._node.cluster_id):
+                if is_own and (part.losses or any(chain.folder in noted for chain in log.chains)):
                     await self._commits.report_losses(TopicIdPartition(topic.topic_id, number), part.losses)
-                    await self._lost_objects.note_losses(log.chains, part.losses, sequence=point.sequence)
-                is_late = index == group[-1].position and loop.time() > deadline_s
-                if part.end_offset < log.end_offset or is_late or len(problems) >= PROBLEMS_MAX:
+                    checked = [range(start_offset(log, index), part.end_offset)]
+                    await self._lost_objects.note_losses(log.chains, part.losses, checked, point.sequence)
+                if part.end_offset < log.end_offset:
                     return VerifiedPart(size_bytes, problems, (index, part.end_offset))
+                if (index == group[-1].position and loop.time() > deadline_s) or len(problems) >= PROBLEMS_MAX:
+                    return VerifiedPart(size_bytes, problems, (index + 1, 0))
         return VerifiedPart(size_bytes, problems, None)
 
 

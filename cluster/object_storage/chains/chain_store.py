@@ -83,7 +83,7 @@ class ChainStore:
                 if reads_ahead and entry.level == 2:
                     # An error is raised when its manifest is needed.
                     names = [child.name for child in children if child.level and is_needed(child)]
-                    await asyncio.gather(*(_result_or_error(self.manifest(chain, name)) for name in names))
+                    await asyncio.gather(*(result_or_error(self.manifest(chain, name)) for name in names))
             else:
                 yield ChunkPlace(chain, entry, overlap(entry.offsets, offsets))
                 offsets = range(entry.end_offset, offsets.stop)
@@ -179,7 +179,7 @@ class ChainStore:
         self, window: Sequence[ChunkPlace], *, with_manifests: bool = False
     ) -> list[Chunk | OttlaError]:
         """Do `read_chunk` for all places at the same time, and return the errors instead of raising them."""
-        return await asyncio.gather(*(_result_or_error(self.read_chunk(place, with_manifests)) for place in window))
+        return await asyncio.gather(*(result_or_error(self.read_chunk(place, with_manifests)) for place in window))
 
     async def read_chunk(self, place: ChunkPlace, with_manifest: bool = False) -> Chunk:
         """Download and check a chunk, and with `with_manifest` the manifest that is directly before it."""
@@ -202,6 +202,20 @@ class ChainStore:
             return decode_chunk(data[before:], entry, f"{store.url}/{key}")
 
         return (await self._read(chain, read)).part(offsets)
+
+    async def look_up(self, place: ChunkPlace) -> None:
+        """Raise one of LOST unless the store has the last byte of a chunk."""
+        chain, entry, _ = place
+        if not entry.stored_bytes or entry.name in self.guessed:
+            await self.read_chunk(place)
+            return
+        key, start = f"{chain.folder}/{entry.name}", _parse(chain, entry.name).manifest_bytes + entry.position
+
+        async def read(store: ObjectStore) -> None:
+            if not await store.get(key, start + entry.stored_bytes - 1, 1):
+                raise damaged(f"{store.url}/{key}", "its end")
+
+        await self._read(chain, read)
 
     async def begin_chain(
         self, url: str, folder: str, chunks: Sequence[Chunk], leader_epoch: int, now_ms: int
@@ -229,9 +243,7 @@ class ChainStore:
             data.write(part)
             await yield_to_loop()
         with self.stores.using(url) as store:
-            if url.startswith("file:"):
-                # Without its mount, the folder would accept the object and hide it later.
-                await self.stores.require_not_emptied(store)
+            await self.stores.check_before_upload(store)
             await store.put(key, data.getvalue())
             if not await _has_object(store, key, data.getvalue()):
                 await store.delete(key)
@@ -249,7 +261,8 @@ async def _has_object(store: ObjectStore, key: str, data: bytes) -> bool:
     return len(stored) == len(data) and data.startswith(stored)
 
 
-async def _result_or_error(request: Awaitable[T]) -> T | OttlaError:
+async def result_or_error(request: Awaitable[T]) -> T | OttlaError:
+    """Let concurrent requests all end before one of their errors is raised."""
     try:
         return await request
     except OttlaError as error:

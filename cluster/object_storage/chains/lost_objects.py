@@ -4,6 +4,7 @@ The metadata forgets a loss when it is repaired or accepted, or when its topic i
 cluster that replaces this one.
 """
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
 from ottla.cluster.object_storage.dependencies import StorageDependencies
@@ -13,11 +14,20 @@ from ottla.kraft.metadata.remote_log import Loss, ObjectChain, overlap, without
 
 
 class LostObjects:
-    """Writes and deletes this cluster's notes. Raises ObjectStoreError."""
+    """Reads, writes and deletes this cluster's notes. Raises ObjectStoreError."""
 
     def __init__(self, node: StorageDependencies, stores: Stores) -> None:
         self._node = node
         self._stores = stores
+
+    async def noted_losses(self) -> dict[str, list[Loss]]:
+        """Return the losses that the notes name, by folder."""
+        losses = defaultdict[str, list[Loss]](list)
+        async for stored in self._stores.listing(self._node.url, lost_folder(self._node.cluster_id)):
+            if (note := LostOffsets.parse(stored.key)) is not None:
+                reason = f"objects in {note.folder} were found lost"
+                losses[note.folder].append(Loss(note.start_offset, note.end_offset, reason))
+        return dict(losses)
 
     async def note_losses(
         self, chains: Iterable[ObjectChain], losses: Sequence[Loss], checked: Collection[range] = (), sequence: int = 0

@@ -17,6 +17,7 @@ from ottla.cluster.object_storage.chains.reading_back import read_back
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders import uploads
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
+from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.replication.partition import Partition
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_changes import with_losses
@@ -30,12 +31,18 @@ class Repairs:
     """Has the jobs that check, scrub, repair and copy a partition's objects. They raise OttlaError."""
 
     def __init__(
-        self, node: StorageDependencies, chains: ChainStore, commits: RemoteLogCommits, uploader: uploads.Uploader
+        self,
+        node: StorageDependencies,
+        chains: ChainStore,
+        commits: RemoteLogCommits,
+        uploader: uploads.Uploader,
+        store_check: StoreCheck,
     ) -> None:
         self._node = node
         self._chains = chains
         self._commits = commits
         self._uploader = uploader
+        self._store_check = store_check
         self._lost_objects = LostObjects(node, chains.stores)
         self._scrub_interval_ms = -1
         self.next_scrub_ms = 0
@@ -54,6 +61,9 @@ class Repairs:
                     # A chunk may reach into offsets of the other kind. They need a check of their own.
                     if part_state is state or without(part, (known.offsets for known in old.losses))
                 )
+        if losses and self._node.url:
+            # Otherwise an operator could give up records that only this node does not find.
+            await self._store_check.require_same_store(self._node.url)
         new = with_losses(old, losses)
         if new != old:
             await self._commits.commit_log(partition, epoch, old, new)

@@ -26,6 +26,7 @@ from ottla.cluster.object_storage.leaders.elections import Elections, has_lost_m
 from ottla.cluster.object_storage.leaders.outcomes import Outcomes, needs_outcomes
 from ottla.cluster.object_storage.leaders.repairs import Repairs, repairable_offsets
 from ottla.cluster.object_storage.leaders.retention import Retention
+from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import ElectedState, LeaderState
@@ -101,6 +102,7 @@ class LeaderScheduler:
         commits: RemoteLogCommits,
         cuts: LeaderCuts,
         retention: Retention,
+        store_check: StoreCheck,
         errors: UnexpectedErrors,
     ) -> None:
         self.wake = asyncio.Event()
@@ -110,7 +112,7 @@ class LeaderScheduler:
         self._errors = errors
         self._uploader = uploads.Uploader(node, chains, commits)
         self._downloader = Downloader(node, chains, commits)
-        self._repairs = Repairs(node, chains, commits, self._uploader)
+        self._repairs = Repairs(node, chains, commits, self._uploader, store_check)
         self._elections = Elections(node, chains.stores, commits)
         self._outcomes = Outcomes(node, chains, commits)
         self._progress: dict[Partition, _Progress] = {}

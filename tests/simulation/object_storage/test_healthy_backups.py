@@ -1,5 +1,7 @@
 """A backup counts as healthy only if it can be restored, and restore points show what is known against them."""
 
+import random
+
 import pytest
 
 from ottla.client.admin import Admin
@@ -7,9 +9,12 @@ from ottla.cluster.object_storage import service
 from ottla.cluster.object_storage.backups import restore_points
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.keys import TAIL, ObjectName
+from ottla.cluster.services.offsets import OffsetQuery
 from ottla.common.clock import wall_ms
 from ottla.kraft.metadata import requests as q
+from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_cluster import until
+from ottla.object_store.store import ObjectStoreError
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import (
     LIMIT_S,
@@ -120,6 +125,60 @@ async def test_a_store_that_went_back_is_listed_before_the_backup_is_healthy_aga
         await assert_restorable(cluster, numbered(range(82)))
 
 
+@pytest.mark.usefixtures("listed_with_points")
+@pytest.mark.parametrize("is_truncated", [False, True])
+async def test_objects_that_are_lost_between_two_restore_points_are_noticed(is_truncated: bool) -> None:
+    async with backed_up_cluster() as cluster:
+        await cluster.create({})
+        await cluster.fill(range(10))
+        await cluster.back_up()
+        await cluster.until_healthy()
+        to_ms = wall_ms()
+        await cluster.fill(range(10, 80))
+        await until(lambda: cluster.replica().uploaded_offset > 40, LIMIT_S, "some uploads")
+        if is_truncated:
+            data, modified_ms = cluster.stores.objects[key := cluster.objects()[2]]
+            cluster.stores.objects[key] = data[:-1], modified_ms
+        else:
+            cluster.stores.roll_back(to_ms)
+        await cluster.fill(range(80, 82))
+        await cluster.back_up()
+        await assert_restorable(cluster, numbered(range(82)))
+
+
+@pytest.mark.usefixtures("listed_with_points")
+@pytest.mark.parametrize("end", ["deleted", "accepted", "put back"])
+async def test_damage_that_a_restored_copy_finds_is_repaired_in_the_original(end: str) -> None:
+    async with backed_up_cluster() as cluster, Admin(connect_clients(cluster)) as admin:
+        await cluster.create({})
+        await cluster.fill(range(40))
+        await cluster.back_up()
+        objects = dict(cluster.stores.objects)
+        cluster.lose_object(1, only_a_bit=True)
+        await cluster.restore(topic=TOPIC, new_name="copy")
+        await cluster.until_problem("accept-loss")
+        await (cluster.accept_losses() if end == "accepted" else cluster.change(q.DeleteTopics(names=("copy",))))
+        if end == "put back":
+            cluster.stores.objects |= objects
+        await cluster.until_healthy()
+        assert not (await states(admin))[-1]
+        await assert_restorable(cluster, numbered(range(40)))
+
+
+async def test_a_verification_ends_the_damage_of_a_restore_point_whose_objects_are_back() -> None:
+    async with backed_up_cluster() as cluster, Admin(connect_clients(cluster)) as admin:
+        await cluster.create({})
+        await cluster.fill(range(40))
+        point, objects = await cluster.back_up(), dict(cluster.stores.objects)
+        await cluster.change(q.DeleteTopics(names=(TOPIC,)))
+        cluster.lose_object(1)
+        assert await cluster.verify(point)
+        assert any(await states(admin))
+        cluster.stores.objects |= objects
+        assert not await cluster.verify(point)
+        assert not any(await states(admin))
+
+
 async def test_a_listing_finds_the_lost_records_behind_an_open_transaction(listed_with_points: bool) -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})
@@ -156,7 +215,7 @@ async def test_a_listing_reads_no_object_and_the_manifests_of_a_repaired_chain_o
         listing = await listings.list_store(URL, [cluster.broker.image])
         assert listing is not None
         assert not listing.has_losses
-        assert cluster.stores.requests == {"list": 1}
+        assert cluster.stores.requests == {"list": 2}, "the objects, and the notes of losses"
 
 
 @pytest.mark.usefixtures("listed_with_points")
@@ -284,7 +343,6 @@ async def test_restore_points_continue_while_one_node_cannot_use_the_store(role:
         assert f"node {victim} cannot use the store" in "".join(await cluster.problems())
         stored = dict(cluster.stores.objects)
         cluster.stores.refused_nodes.clear()
-        await cluster.back_up()
         await cluster.until_healthy()
         await cluster.stop()
         for key in cluster.stores.objects.keys() - stored.keys():
@@ -293,3 +351,33 @@ async def test_restore_points_continue_while_one_node_cannot_use_the_store(role:
             await successor.restore(partial=True)
             await until(lambda: successor.broker.image.topic("own") is not None, LIMIT_S, "the restore")
             assert (await successor.read(), await successor.read("own")) == (numbered(range(10)), {0: "uploaded"})
+
+
+async def restart_with_store(cluster: BackedUpCluster, node_id: int, stores: SimObjectStores) -> None:
+    """Give a node other stores behind the same URLs, as another endpoint does."""
+    await cluster.kill(node_id)
+    own, cluster.stores = cluster.stores, stores
+    await cluster.start(node_id)
+    cluster.stores = own
+    await cluster.offset_of(OffsetQuery.LATEST)
+
+
+async def test_a_node_that_sees_another_store_commits_no_upload_and_confirms_no_loss() -> None:
+    async with backed_up_cluster(3) as cluster:
+        await cluster.back_up()
+        node_id = next(broker.node_id for broker in cluster.brokers() if not broker.controller.active)
+        await cluster.change(
+            q.CreateTopics(topics=(q.NewTopic(name=TOPIC, assignments=((node_id,),), configs=TIERED),))
+        )
+        await cluster.fill(range(40))
+        await until(lambda: cluster.replica().log.local_start_offset >= 40, LIMIT_S, "tiering")
+        await restart_with_store(cluster, node_id, SimObjectStores(random.Random(1)))
+        await cluster.fill(range(40, 80))
+        with pytest.raises(ObjectStoreError):
+            await cluster.fetch_once(0)
+        await cluster.until_problem("this one cannot or sees another store")
+        assert (await cluster.back_up()).incomplete_partitions == 1
+        assert cluster.replica().uploaded_offset == 40
+        assert not any(loss.needs_operator for loss in (await cluster.broker.object_storage.status()).losses)
+        await restart_with_store(cluster, node_id, cluster.stores)
+        await assert_restorable(cluster, numbered(range(80)))
