@@ -80,16 +80,20 @@ class Listings:
             if (count := count + len(listed)) > objects_max:
                 return None
             for chain in list(needed.get(folder, ())):
-                if not await self._losses(chain, listed, intact):
+                if await self._doubt(chain, listed, intact) is None:
                     del needed[folder][chain]
         has_losses = await self._report_noted(await self._needed_chains(url, images))
         async for folder, chains in in_slices(needed.items()):
             # Not every store lists the objects of a folder one after the other.
             listed = await self._folder(url, folder) if chains else ListedObjects()
             for chain, identities in chains.items():
-                if losses := await self._losses(chain, listed, intact):
+                if (walk := await self._doubt(chain, listed, intact)) is None:
+                    continue
+                if losses := await self._walk(chain, listed):
                     await self._report(chain, identities, losses)
                     has_losses = True
+                else:
+                    intact.add(walk)
         self._intact = intact
         return Listing(began_ms, loss_reports, has_losses)
 
@@ -167,15 +171,14 @@ class Listings:
             listed.add(stored.key, stored.size)
         return listed
 
-    async def _losses(self, chain: ObjectChain, listed: ListedObjects, intact: set[_Walk]) -> list[Loss]:
-        """Return the offsets of a chain whose chunks were not listed. If its manifests say none, add it to `intact`."""
+    async def _doubt(self, chain: ObjectChain, listed: ListedObjects, intact: set[_Walk]) -> _Walk | None:
+        """Return None if the names show that a chain is complete, or an earlier walk does, which `intact` then gets."""
         compare = partial(_doubtful_walk, chain, listed)
-        if (walk := await self._node.disk.work(compare) if len(listed) > PAGE_OBJECTS else compare()) is None:
-            return []
-        losses = [] if walk in self._intact or walk in intact else await self._walk(chain, listed)
-        if not losses:
+        walk = await self._node.disk.work(compare) if len(listed) > PAGE_OBJECTS else compare()
+        if walk in self._intact:
             intact.add(walk)
-        return losses
+            return None
+        return walk
 
     async def _walk(self, chain: ObjectChain, listed: ListedObjects) -> list[Loss]:
         """Follow the manifests, as a restore would."""

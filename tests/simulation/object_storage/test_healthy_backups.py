@@ -193,6 +193,19 @@ async def test_a_listing_finds_the_lost_records_behind_an_open_transaction(liste
         await assert_restorable(cluster, numbered(range(1, 41)))
 
 
+async def test_a_listing_in_any_order_reads_no_object() -> None:
+    async with backed_up_cluster() as cluster:
+        cluster.stores.sorts_listings = False
+        await cluster.create({}, partitions=2)
+        for offset in range(0, 20, 2):
+            for number in range(2):
+                await cluster.fill(range(offset, offset + 2), number=number)
+            await cluster.back_up()
+        cluster.stores.requests.clear()
+        await cluster.broker.object_storage.runtime.restore_points._listings.list_store(URL, [cluster.broker.image])
+        assert cluster.stores.requests == {"list": 4}, "the objects, the notes of losses, and the two folders"
+
+
 async def test_a_listing_reads_no_object_and_the_manifests_of_a_repaired_chain_only_once() -> None:
     async def reads_of_a_restore_point() -> int:
         cluster.stores.requests.clear()
