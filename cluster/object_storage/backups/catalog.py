@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.backups.expiry import expired_points
-from ottla.cluster.object_storage.chains.chain_store import LOST
+from ottla.cluster.object_storage.chains.chain_store import LOST, result_or_error
 from ottla.cluster.object_storage.chains.object_format import damaged, digest
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RESTORE_POINTS, LostOffsets, RestorePoint, cluster_key, lost_folder
@@ -227,22 +227,18 @@ async def _read_changes(
     The points between two results with the same identity are not read, unless that is None. Returns results by index.
     """
     results: dict[int, T] = {}
-
-    async def read_one(index: int) -> OttlaError | None:
-        try:
-            results[index] = await read(points[index])
-        except OttlaError as error:
-            return error
-        return None
-
     required = {index for index in (0, len(points) - 1, *indexes) if 0 <= index < len(points)}
     while True:
         ids = {index: identity(result) for index, result in results.items()}
         changes = ((a, b) for a, b in pairwise(sorted(ids)) if b - a > 1 and (ids[a] is None or ids[a] != ids[b]))
         if not (unread := sorted(required - results.keys()) or [(a + b) // 2 for a, b in changes]):
             return results
-        for error in filter(None, await asyncio.gather(*map(read_one, unread[:READS_MAX]))):
-            raise error
+        group = unread[:READS_MAX]
+        reads = (result_or_error(read(points[index])) for index in group)
+        for index, result in zip(group, await asyncio.gather(*reads), strict=True):
+            if isinstance(result, OttlaError):
+                raise result
+            results[index] = result
 
 
 def _known_losses(image: MetadataImage, notes: Iterable[LostOffsets]) -> list[KnownLoss]:

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from ottla.cluster.object_storage.backups.catalog import Catalog
-from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.chain_store import ChainStore, result_or_error
 from ottla.cluster.object_storage.chains.lost_objects import LostObjects
 from ottla.cluster.object_storage.chains.reading_back import ReadBack, read_back
 from ottla.cluster.object_storage.dependencies import StorageDependencies
@@ -91,12 +91,8 @@ class Verifier:
 
         async def read(entry: _Log) -> ReadBack | OttlaError:
             offsets = range(start_offset(entry.log, entry.position), entry.log.end_offset)
-            try:
-                return await read_back(
-                    chains, entry.log, offsets, limit_s=deadline_s - loop.time(), with_manifests=False
-                )
-            except OttlaError as error:
-                return error
+            limit_s = deadline_s - loop.time()
+            return await result_or_error(read_back(chains, entry.log, offsets, limit_s=limit_s, with_manifests=False))
 
         for group in _groups(logs):
             for (index, topic, number, log), part in zip(group, await asyncio.gather(*map(read, group)), strict=True):
