@@ -137,6 +137,7 @@ def recover(
     unclean = not clean or end != run.recovery_point
     for segment in segments:
         segment.has_durable_name = not unclean
+    purged_offset = _purged_offset(run, segments)
     epochs, producers = _rebuild(run, segments)
     epochs.truncate_from_start(log_start)
     append_times.set_creation_times(segments, saved, now_ms)
@@ -151,9 +152,10 @@ def recover(
         epochs=epochs,
         producers=producers,
         clock_ms=now_ms,
-        purged_offset=_purged_offset(saved, segments),
-        superseding_end=_superseding_end(saved, segments, epochs),
-        knows_superseding_end=saved is None or saved.knows_superseding_end,
+        purged_offset=purged_offset,
+        superseding_end=_superseding_end(saved, segments, epochs, purged_offset),
+        # Without a checkpoint, a log with gaps may be a partial copy.
+        knows_superseding_end=saved.knows_superseding_end if saved else not purged_offset,
     )
     for segment in segments:
         state.damage.note_check(segment)
@@ -198,19 +200,46 @@ def _find_segments(run: _Recovery) -> tuple[list[SegmentName], int]:
     return live, log_start
 
 
-def _purged_offset(saved: LogCheckpoint | None, segments: Sequence[Segment]) -> int:
-    """Return the stored purged offset. Without one, everything that compaction has rewritten counts as purged."""
-    if saved is not None and saved.purged_offset is not None:
-        return saved.purged_offset
-    compacted = (segment for segment in segments if segment.name.gaps and (segment.name.revision or saved is None))
-    return max((segment.end_offset for segment in compacted), default=0)
+def _purged_offset(run: _Recovery, segments: Sequence[Segment]) -> int:
+    """Return the stored purged offset. Without one, any record that compaction has removed counts as a tombstone."""
+    if run.saved is not None and run.saved.purged_offset is not None:
+        return run.saved.purged_offset
+    for segment in reversed(segments):
+        if not segment.name.gaps:
+            continue
+        if segment.name.revision or run.saved is None:
+            return segment.end_offset
+        # Release 0.1.0 allows gaps in every segment of a compacted log. It may have copied some from its leader.
+        try:
+            end_offset = _end_of_gaps(segment)
+        except SegmentDamagedError:
+            _rescan(run, segment, segment.end_offset)
+            _report_damage(run, segment)
+            end_offset = _end_of_gaps(segment)
+        if end_offset:
+            return end_offset
+    return 0
 
 
-def _superseding_end(saved: LogCheckpoint | None, segments: Sequence[Segment], epochs: LeaderEpochs) -> EpochEnd:
+def _end_of_gaps(segment: Segment) -> int:
+    """Return the end of the last batch in or before which a record is missing, or 0. Damage does not count."""
+    end_offset, expected = 0, segment.base_offset
+    for batch in segment.batches(segment.base_offset) if segment.size else ():
+        if isinstance(batch, DamagedRange):
+            expected = batch.end_offset
+            continue
+        if batch.header.lacks_records_from(expected):
+            end_offset = batch.header.next_offset
+        expected = batch.header.next_offset
+    return end_offset
+
+
+def _superseding_end(
+    saved: LogCheckpoint | None, segments: Sequence[Segment], epochs: LeaderEpochs, purged_offset: int
+) -> EpochEnd:
     """Return the stored superseding end. Without one, any closed segment of a compacted log may supersede records."""
     if saved is not None and saved.superseding_end is not None:
         return saved.superseding_end
-    purged_offset = _purged_offset(saved, segments)
     return EpochEnd(epochs.latest_epoch, max(purged_offset, segments[-1].base_offset)) if purged_offset else UNDEFINED
 
 

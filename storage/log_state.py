@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import Protocol
 
+from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import shortage
@@ -25,7 +26,6 @@ from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName
 
 _base_offset = attrgetter("base_offset")
-_LEVEL_OF_0_1_0 = 1
 
 
 class PublishedOffsets(Protocol):
@@ -147,11 +147,11 @@ class LogState:
 
     @property
     def knows_superseding_end(self) -> bool:
-        """Whether the log has had a leader at a metadata level that excludes release 0.1.0.
+        """Whether the superseding end was confirmed at a metadata level that excludes release 0.1.0.
 
         That release neither stores nor sends a superseding end, so any log may be a partial copy until then.
         """
-        return self._knows_superseding_end and self.metadata_level > _LEVEL_OF_0_1_0
+        return self._knows_superseding_end and self.metadata_level > LEVEL_OF_0_1_0
 
     @property
     def needs_repair(self) -> bool:
@@ -389,14 +389,16 @@ class LogState:
             self._raise_superseding_end(offset, leader_epoch)
 
     def assume_superseding_end(self, offset: int, leader_epoch: int) -> None:
-        """Take an unknown superseding end as the highest that it can be in a leader epoch; durable with the next
-        checkpoint.
-        """
+        """Raise an unknown superseding end, which stays unknown; durable with the next checkpoint."""
         if self.knows_superseding_end:
             return
         if self.config.compacts:
             self._raise_superseding_end(max(offset, self.superseding_end.end_offset), leader_epoch)
-        self._knows_superseding_end = self.metadata_level > _LEVEL_OF_0_1_0
+        self._knows_superseding_end = False
+
+    def confirm_superseding_end(self) -> None:
+        """Note that the assumed superseding end is the highest possible one; durable with the next checkpoint."""
+        self._knows_superseding_end = self.metadata_level > LEVEL_OF_0_1_0
 
     def _raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
         self._purged_offset = self.purged_offset

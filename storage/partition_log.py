@@ -447,20 +447,24 @@ class PartitionLog:
         return self._state.knows_superseding_end
 
     def assume_superseding_end(self, offset: int, leader_epoch: int) -> None:
-        """Take an unknown superseding end as `offset`, the highest that it can be in this leader epoch."""
+        """Raise an unknown superseding end to `offset`. It stays unknown."""
         self._state.assume_superseding_end(offset, leader_epoch)
 
+    def confirm_superseding_end(self) -> None:
+        """Rely on the assumed superseding end from now on, if the metadata level excludes release 0.1.0."""
+        self._state.confirm_superseding_end()
+
     async def compact(
-        self, *, high_watermark: int, now_ms: int, all_in_sync: bool = True, is_whole: bool = True
+        self, *, high_watermark: int, now_ms: int, may_purge: bool = True, is_whole: bool = True
     ) -> CompactionResult:
         """Compact the log up to the last stable offset, if it is worthwhile.
 
-        Unless `all_in_sync`, tombstones and transaction markers stay: a replica outside the ISR that has the records
+        Unless `may_purge`, tombstones and transaction markers stay, because another replica that has the records
         must still get them. Tombstones also stay unless `is_whole`, because older records are in an object store.
         Raises LogDamagedError, DiskFullError, LogOfflineError.
         """
         end_offset = self.last_stable_offset(high_watermark)
-        removes = Removable(markers=all_in_sync, tombstones=all_in_sync and is_whole)
+        removes = Removable(markers=may_purge, tombstones=may_purge and is_whole)
         return await self._compactor.compact_log(end_offset, now_ms, removes)
 
     async def until_compacted(self) -> None:

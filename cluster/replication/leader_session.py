@@ -289,7 +289,8 @@ class LeaderSession:
         times = None
         end = partition.log.log_end_offset
         if subscription.next_offset < end and not subscription.waits_for_room:
-            stored, superseding_offset = subscription.superseding_offset, partition.log.superseding_end.end_offset
+            stored = subscription.superseding_offset
+            superseding_offset = partition.superseding_offset_for(self._follower, subscription.next_offset)
             if stored is not None and max(stored, subscription.next_offset) < superseding_offset:
                 self._close(number)
                 return PartitionData(number, 0, 0, superseding_offset=superseding_offset)
@@ -429,9 +430,10 @@ def _read(partition: Partition, offset: int, max_bytes: int, reads: DiskReads) -
 
 
 def _must_truncate_fully(partition: Partition, follower: int, request: Subscribe) -> bool:
-    """Return whether a follower of release 0.1.0 has a compacted log from before an unclean election.
+    """Return whether a follower of release 0.1.0 has a compacted log that is from before an unclean election, or that
+    ends before the purged offset.
 
-    It does not copy such a log again by itself. It keeps what it truncates as a stray log, because of that election.
+    It does not copy such a log again by itself. It keeps the committed records that it truncates as a stray log.
     """
     if request.superseding_offset is not None or not partition.log.config.compacts:
         return False
@@ -439,7 +441,8 @@ def _must_truncate_fully(partition: Partition, follower: int, request: Subscribe
     progress = partition.leader().followers.get(follower)
     is_accepted = follower in partition.eligible_at_election or (progress is not None and progress.end_offset >= 0)
     has_records = request.offset > partition.log.local_start_offset
-    return not is_accepted and has_records and 0 <= request.last_epoch < partition.unclean_epoch
+    is_stale = request.last_epoch < partition.unclean_epoch or request.offset < partition.log.purged_offset
+    return not is_accepted and has_records and request.last_epoch >= 0 and is_stale
 
 
 def _divergence(partition: Partition, request: Subscribe, reads: DiskReads) -> tuple[int, int] | None:

@@ -228,7 +228,6 @@ class Partition:
         self.log.assign_leader_epoch(state.leader_epoch)
         self.role = state
         state.advance_high_watermark()
-        self.log.assume_superseding_end(state.high_watermark, state.leader_epoch)
         self._high_watermark_moved()
 
     def metadata_changed(self, registration: PartitionRegistration, min_insync_replicas: int, now_ms: int) -> None:
@@ -467,14 +466,35 @@ class Partition:
         """Take the leader's high watermark and start, within the bounds of this log. Neither decreases."""
         role = self.role
         assert isinstance(role, FollowerState), "a leader has its own high watermark"
-        # Compaction reads only committed records.
-        self.log.assume_superseding_end(high_watermark, role.leader_epoch)
         if local_start_offset > self.log.local_start_offset:
             self.log.advance_local_start(min(local_start_offset, self.log.log_end_offset))
         reached = min(max(high_watermark, self.log.local_start_offset), self.log.log_end_offset)
         if reached > role.high_watermark:
             role.high_watermark = reached
             self._high_watermark_moved()
+
+    def assume_superseding_end(self, high_watermark: int) -> None:
+        """Take an unknown superseding end as the leader's high watermark: compaction reads only committed records.
+
+        A new leader's high watermark may be too low. It is reliable once it covers the records of earlier epochs.
+        """
+        log, epoch = self.log, self.role.leader_epoch
+        if log.knows_superseding_end:
+            return
+        log.assume_superseding_end(high_watermark, epoch)
+        epoch_start = log.log_end_offset if log.latest_epoch < epoch else log.end_offset_for_epoch(epoch - 1).end_offset
+        if high_watermark >= epoch_start:
+            log.confirm_superseding_end()
+
+    def superseding_offset_for(self, follower: int, next_offset: int) -> int:
+        """Return the superseding end that the leader gives to a follower before the batches from `next_offset` on."""
+        state, log = self.leader(), self.log
+        is_complete = follower in state.isr and next_offset >= state.high_watermark
+        if log.knows_superseding_end or is_complete or not log.config.compacts:
+            return log.superseding_end.end_offset
+        # Any record of an earlier epoch may be committed. An in-sync replica is not told so: if such a record is lost
+        # in a clean failover, it would make the other replicas copy their logs again.
+        return max(log.superseding_end.end_offset, state.epoch_start_offset)
 
     def truncate(self, offset: int, plan: TruncationPlan | None = None) -> None:
         """Truncate a follower's log. The high watermark decreases only after an unclean election."""
@@ -508,6 +528,9 @@ class Partition:
         """Complete the requests that waited for offsets now below the high watermark."""
         reached = self.role.high_watermark
         assert self.log.local_start_offset <= reached <= self.log.log_end_offset, (self.log, self.role)
+        if not self.log.knows_superseding_end and isinstance(self.role, LeaderState):
+            # The leader notes its own compactions. A value that kept rising would interrupt every follower that lags.
+            self.assume_superseding_end(min(reached, self.role.epoch_start_offset))
         self._waiters.complete_up_to(reached)
         self.on_commit.run()
 

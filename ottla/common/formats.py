@@ -9,6 +9,9 @@ from bisect import bisect_right
 
 from ottla.errors import ErrorCode, OttlaError
 
+LEVEL_OF_0_1_0 = 2
+"""The highest metadata level of release 0.1.0. Up to it, any node may run that release, or return to it."""
+
 
 class UnknownFormatError(OttlaError):
     """Data comes from a newer release. It is neither damaged nor changed."""

@@ -84,6 +84,10 @@ class BatchHeader(NamedTuple):
         """The base offset of the next batch in a log without gaps."""
         return self.base_offset + self.last_offset_delta + 1
 
+    def lacks_records_from(self, offset: int) -> bool:
+        """Return whether an offset from `offset` to the batch's end has no record, as after a compaction."""
+        return self.base_offset > offset or self.records_count <= self.last_offset_delta
+
     @property
     def compression(self) -> int:
         """The codec's number: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd."""

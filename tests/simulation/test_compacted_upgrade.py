@@ -1,6 +1,6 @@
-"""Replicas of a compacted log agree after an unclean election in which release 0.1.0 has had a part.
+"""Replicas of a compacted log agree although release 0.1.0 has had a part in their history.
 
-Node 4 is the lost leader, node 5 has a partial copy, and node 1 is a stale replica.
+In an unclean election, node 4 is the lost leader, node 5 has a partial copy, and node 1 is a stale replica.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -10,12 +10,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from ottla.cluster.replication import replica_manager, uploaded_end
+from ottla.cluster.replication import high_watermarks, leader_session, replica_fetcher, replica_manager, uploaded_end
 from ottla.cluster.replication.frames import Subscribe
+from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.leader_session import LeaderSession
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher, _common_end
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.kraft.metadata.requests import ElectLeaders, UpdateMetadataLevel
 from ottla.lab.sim_cluster import until
 from ottla.storage import log_checkpoint
@@ -35,6 +36,29 @@ pytestmark = pytest.mark.virtual_time
 OF_THE_PARTIAL_COPY = {b"kept": b"new", b"copied": b"last"}
 OF_THE_STALE_REPLICA = {b"kept": b"new", b"replaced": b"old"}
 CHECKPOINT_FIELDS_OF_0_1_0 = 11
+DEFAULT_LEVEL_OF_0_1_0 = 2
+
+
+def purge_as_0_1_0(monkeypatch: pytest.MonkeyPatch, nodes: set[int]) -> None:
+    """Make these nodes remove tombstones whoever lacks them, and do nothing about a missed one."""
+    compact_log, must_truncate_fully = Housekeeping._compact, leader_session._must_truncate_fully
+    end_of_gaps = replica_fetcher._end_of_unannounced_gaps
+
+    async def old_compact(housekeeping: Housekeeping, partition: Partition, now_ms: int) -> None:
+        if partition._node_id not in nodes:
+            await compact_log(housekeeping, partition, now_ms)
+        elif not partition.is_compaction_paused:
+            await partition.log.compact(high_watermark=partition.high_watermark, now_ms=now_ms)
+
+    def old_must_truncate(partition: Partition, *arguments: Any) -> bool:
+        return partition._node_id not in nodes and must_truncate_fully(partition, *arguments)
+
+    def old_gaps(following: Any, data: Any) -> int:
+        return 0 if following.partition._node_id in nodes else end_of_gaps(following, data)
+
+    monkeypatch.setattr(replica_fetcher, "_end_of_unannounced_gaps", old_gaps)
+    monkeypatch.setattr(Housekeeping, "_compact", old_compact)
+    monkeypatch.setattr(leader_session, "_must_truncate_fully", old_must_truncate)
 
 
 @pytest.fixture
@@ -50,7 +74,7 @@ def old_nodes(monkeypatch: pytest.MonkeyPatch) -> set[int]:
     def old_subscribe(session: LeaderSession, request: Subscribe, **options: Any) -> None:
         partition = session._replicas.partitions.get((request.topic_id, request.partition))  # type: ignore[call-overload]
         if partition is not None and partition._node_id in nodes:
-            request, partition.unclean_epoch = without_new_fields(request), 0
+            request = without_new_fields(request)
         subscribe(session, request, **options)
 
     def old_subscription(fetcher: ReplicaFetcher, *arguments: Any) -> Subscribe:
@@ -69,6 +93,7 @@ def old_nodes(monkeypatch: pytest.MonkeyPatch) -> set[int]:
     def old_continue(partition: Partition, *arguments: Any) -> bool:
         return partition._node_id in nodes or uploaded_end.continue_after_uploads(partition, *arguments)
 
+    purge_as_0_1_0(monkeypatch, nodes)
     monkeypatch.setattr(LeaderSession, "_subscribe", old_subscribe)
     monkeypatch.setattr(ReplicaFetcher, "_subscription", old_subscription)
     monkeypatch.setattr(ReplicaFetcher, "_truncate_diverged", old_truncate)
@@ -81,9 +106,9 @@ def old_nodes(monkeypatch: pytest.MonkeyPatch) -> set[int]:
 
 
 @asynccontextmanager
-async def cluster_of_0_1_0() -> AsyncIterator[ReplicatedTopic]:
-    configs = COMPACTED | {"min.insync.replicas": "1"}
-    async with replicated_topic((4, 1), configs, nodes=5, initial_metadata_level=MIN_METADATA_LEVEL) as cluster:
+async def cluster_of_0_1_0(min_insync_replicas: int = 1) -> AsyncIterator[ReplicatedTopic]:
+    configs = COMPACTED | {"min.insync.replicas": str(min_insync_replicas)}
+    async with replicated_topic((4, 1), configs, nodes=5, initial_metadata_level=DEFAULT_LEVEL_OF_0_1_0) as cluster:
         yield cluster
 
 
@@ -98,7 +123,8 @@ async def change_checkpoint(
 
 async def upgrade(cluster: ReplicatedTopic, old_nodes: set[int], node_id: int) -> None:
     """Stop a node, and leave it with a checkpoint that release 0.1.0 has written."""
-    await cluster.kill(node_id)
+    if cluster.node(node_id).alive:
+        await cluster.node(node_id).leave()
     names = LogCheckpoint.__struct_fields__[:CHECKPOINT_FIELDS_OF_0_1_0]
     await change_checkpoint(
         cluster, node_id, lambda saved: LogCheckpoint(**{name: getattr(saved, name) for name in names})
@@ -229,3 +255,100 @@ async def test_an_unclean_election_after_the_upgrade_copies_no_complete_log(old_
         await cluster.start(1)
         await cluster.until_in_sync(1, 2)
         assert cluster.folders(1, "-replaced") == cluster.folders(1, STRAY_SUFFIX) == []
+
+
+async def test_a_leader_with_an_old_high_watermark_passes_on_its_whole_superseding_end(old_nodes: set[int]) -> None:
+    old_nodes |= {1, 4, 5}
+    async with cluster_of_0_1_0(min_insync_replicas=2) as cluster:
+        await cluster.write("old", key="replaced")
+        await compact(cluster, 1)
+        superseding_offset = await cluster.write("new", key="replaced")
+        await compact(cluster)
+        await cluster.move_to(5, 1)
+        await cluster.node(1).leave()
+        await cluster.until_in_sync(5)
+        await upgrade(cluster, old_nodes, 5)
+        await high_watermarks.write(cluster.node(5).disk, {}, DEFAULT_LEVEL_OF_0_1_0)
+        old_nodes.clear()
+        await cluster.start(5, 1)
+        await cluster.until_in_sync(1, 5)
+        await raise_level(cluster)
+        await cluster.move_to(5, 2)
+        assert cluster.replica_on(2).log.superseding_end.end_offset > superseding_offset
+
+
+async def has_tombstone(cluster: ReplicatedTopic) -> bool:
+    return any((record.key, record.value) == (b"deleted", None) for record in await cluster.records())
+
+
+async def test_tombstones_stay_until_the_level_excludes_0_1_0() -> None:
+    async with cluster_of_0_1_0() as cluster:
+        await cluster.write(None, key="deleted")
+        await compact(cluster)
+        assert await has_tombstone(cluster)
+        await raise_level(cluster)
+        await compact(cluster)
+        assert not await has_tombstone(cluster)
+
+
+async def miss_a_tombstone_that_0_1_0_removes(cluster: ReplicatedTopic) -> None:
+    """Node 1 is down while node 4 removes a tombstone."""
+    await compact(cluster, 1)
+    await cluster.write("old", key="deleted")
+    await cluster.write("new", key="kept")
+    await cluster.node(1).leave()
+    await cluster.write(None, key="deleted")
+    await compact(cluster)
+    assert not await has_tombstone(cluster)
+
+
+@pytest.mark.parametrize(
+    ("leader", "is_follower_old"),
+    [
+        ("0.1.0", False),
+        *((leader, is_old) for leader in ("upgraded", "new copy", "upgraded copy") for is_old in (False, True)),
+    ],
+)
+async def test_a_follower_that_has_missed_a_tombstone_copies_again_unless_both_nodes_run_0_1_0(
+    leader: str, is_follower_old: bool, old_nodes: set[int]
+) -> None:
+    old_nodes |= {1, 4} if leader == "new copy" else {1, 4, 5}
+    async with cluster_of_0_1_0() as cluster:
+        await miss_a_tombstone_that_0_1_0_removes(cluster)
+        leader_id = 5 if leader.endswith("copy") else 4
+        if leader_id == 5:
+            await cluster.change_assignment(5, 4, 1)
+            await cluster.until_in_sync(4, 5)
+            await cluster.node(4).leave()
+        if leader.startswith("upgraded"):
+            await upgrade(cluster, old_nodes, leader_id)
+            await cluster.start(leader_id)
+        await until(lambda: cluster.registration.leader == leader_id, LIMIT_S, "the leader")
+        await cluster.write("first", key="other")
+        if not is_follower_old:
+            await upgrade(cluster, old_nodes, 1)
+        await cluster.start(1)
+        assert await values_on(cluster, 1, leader_id) == {b"kept": b"new"}
+        assert not cluster.registration.unclean_epoch, "such an election is another reason to copy a log again"
+        assert len(cluster.folders(1, STRAY_SUFFIX)) == is_follower_old
+
+
+async def test_a_reassignment_makes_replicas_equal_that_0_1_0_has_left_different(old_nodes: set[int]) -> None:
+    """These are the steps of the upgrade guide."""
+    old_nodes |= {1, 4}
+    async with cluster_of_0_1_0(min_insync_replicas=2) as cluster:
+        await cluster.move_to(4, 1, 2)
+        await miss_a_tombstone_that_0_1_0_removes(cluster)
+        await cluster.start(1)
+        for node_id in (1, 4):
+            await cluster.until_in_sync()
+            await upgrade(cluster, old_nodes, node_id)
+            await cluster.start(node_id)
+        await raise_level(cluster)
+        assert await values_on(cluster, 1, 4, 2) == {b"kept": b"new", b"deleted": b"old"}
+        await cluster.move_to(4, 1, 2)
+        for follower, other in ((1, 2), (2, 1)):
+            await cluster.move_to(4, other)
+            await cluster.move_to(4, other, follower)
+        for replicas in ((1, 2, 4), (2, 4, 1), (4, 1, 2)):
+            assert await values_on(cluster, *replicas) == {b"kept": b"new"}

@@ -137,7 +137,7 @@ def test_compaction_removes_aborted_records_and_later_the_markers_that_all_repli
                 write(log, -1, b"other")
             await log.checkpoint()
             await log.compact(
-                high_watermark=log.log_end_offset, now_ms=NOW_MS + 10 * round_number, all_in_sync=all_in_sync
+                high_watermark=log.log_end_offset, now_ms=NOW_MS + 10 * round_number, may_purge=all_in_sync
             )
         return [
             header.base_offset

@@ -9,6 +9,7 @@ import pytest
 
 import ottla
 from ottla.client.records import TopicPartition
+from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2
 from tests.integration.conftest import running
@@ -57,6 +58,7 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster) -> None:
             assert (found_offset.offset, found_offset.metadata) == (contents.COMMITTED, contents.METADATA)
 
     asyncio.run(check())
+    assert f"metadata level {LEVEL_OF_0_1_0}" in command(recorded, "cluster describe")
     assert "stock" in command(recorded, "groups list")
     command(recorded, "cluster check --wait 60s")
 
