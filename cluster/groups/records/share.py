@@ -58,12 +58,14 @@ class ShareGroupMetadataValue(_Value):
     metadata_hash: int = 0
     """Unused: the group's record of its partitions shows which topics have changed."""
     owner: str = ANONYMOUS
-    """Kafka does not have this tag, and its tools skip it."""
+    """Kafka has neither this tag nor the next, and its tools skip them."""
+    has_forgotten_topics: bool = False
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("epoch", "int32", 0, 0),
         Field("metadata_hash", "int64", 0, 0),
         Field("owner", "string", 0, 0, tag=100),
+        Field("has_forgotten_topics", "bool", 0, 0, tag=101),
     )
 
 

@@ -55,6 +55,8 @@ class ShareGroupState(Struct, frozen=True):
     topics: Mapping[UUID, GroupTopic] = {}
     owner: str = ANONYMOUS
     """The principal that has created it. The group and its states count against that principal's part of the limits."""
+    has_forgotten_topics: bool = False
+    """Whether it has had more than DELETED_TOPICS_MAX deleted topics. It may then have read a topic of any name."""
 
     @property
     def phase(self) -> str:
@@ -105,10 +107,11 @@ class ShareGroupState(Struct, frozen=True):
                 added = frozenset(image.partitions) - topic.partitions
                 topics[image.topic_id] = (
                     topic._replace(initialized=topic.initialized | added)
-                    if name in read
+                    if name in read or self.has_forgotten_topics
                     else topic._replace(initializing=topic.initializing | added)
                 )
-        return self.with_topics(topics)
+        state = self.with_topics(topics)
+        return replace(state, has_forgotten_topics=True) if len(deleted) > DELETED_TOPICS_MAX else state
 
     def marked(self, partitions: SharePartitions, *, is_initialized: bool) -> "ShareGroupState":
         """Return the state in which those of these partitions that the group has are initialized, or initializing."""
@@ -156,7 +159,9 @@ class ShareGroupState(Struct, frozen=True):
         key, value = record
         if isinstance(key, stored.ShareGroupMetadataKey):
             metadata = value if isinstance(value, stored.ShareGroupMetadataValue) else stored.ShareGroupMetadataValue()
-            return replace(self, epoch=metadata.epoch, owner=metadata.owner)
+            return replace(
+                self, epoch=metadata.epoch, owner=metadata.owner, has_forgotten_topics=metadata.has_forgotten_topics
+            )
         if isinstance(key, stored.ShareGroupStatePartitionMetadataKey):
             assert value is None or isinstance(value, stored.ShareGroupStatePartitionMetadataValue)
             return replace(self, topics={} if value is None else _decoded_topics(value))
@@ -186,8 +191,10 @@ def changed_records(group_id: str, old: ShareGroupState, new: ShareGroupState) -
     if new.topics != old.topics:
         yield GroupRecord(stored.ShareGroupStatePartitionMetadataKey(group=group_id), _encoded_topics(new.topics))
     if new.epoch != old.epoch:
-        value = stored.ShareGroupMetadataValue(epoch=new.epoch, owner=new.owner) if new.epoch else None
-        yield GroupRecord(stored.ShareGroupMetadataKey(group=group_id), value)
+        value = stored.ShareGroupMetadataValue(
+            epoch=new.epoch, owner=new.owner, has_forgotten_topics=new.has_forgotten_topics
+        )
+        yield GroupRecord(stored.ShareGroupMetadataKey(group=group_id), value if new.epoch else None)
 
 
 def _encoded_topics(topics: Mapping[UUID, GroupTopic]) -> stored.ShareGroupStatePartitionMetadataValue | None:

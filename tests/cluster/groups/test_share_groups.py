@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 from typing import Any
+from unittest import mock
 from uuid import UUID
 
 import pytest
@@ -18,7 +19,7 @@ from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.records.share import ShareGroupMemberMetadataValue
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
 from ottla.cluster.groups.share import groups
-from ottla.cluster.groups.share.state import NEW_MEMBER, GroupTopic, ShareGroupState
+from ottla.cluster.groups.share.state import NEW_MEMBER, NO_GROUP, GroupTopic, ShareGroupState, changed_records
 from ottla.cluster.groups.share_requests import ShareHeartbeat
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot
@@ -134,6 +135,22 @@ def test_a_group_remembers_only_the_latest_deleted_topics(monkeypatch: pytest.Mo
     state = ShareGroupState(1, {}, {UUID(int=number): topic for number, topic in enumerate(topics)})
     state = state.following(TopicsSnapshot({}), {"subscribed"})
     assert list(state.topics.values()) == [GroupTopic("latest"), GroupTopic("subscribed")]
+
+
+@pytest.mark.parametrize(("deleted", "is_skipping_allowed"), [("ab", True), ("abt", False), ("tab", False)])
+def test_a_group_that_has_forgotten_a_deleted_topic_reads_unknown_topics_from_their_start(
+    deleted: str, is_skipping_allowed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ottla.cluster.groups.share.state.DELETED_TOPICS_MAX", 2)
+    topics = {UUID(int=number): GroupTopic(name, initialized=frozenset({0})) for number, name in enumerate(deleted)}
+    state = ShareGroupState(1, {}, topics).following(TopicsSnapshot({}), ())
+    harness = Harness()
+    harness.log += changed_records("g", NO_GROUP, state)
+    state = harness.successor().groups.share.current("g")
+    created = mock.Mock(topic_id=UUID(int=9), partitions={0: None})
+    topic = state.following(TopicsSnapshot({"t": created}), {"t"}).topics[created.topic_id]
+    # Only an initializing partition starts where `share.auto.offset.reset` says.
+    assert (set(topic.partitions), bool(topic.initializing)) == ({0}, is_skipping_allowed)
 
 
 def test_one_principal_gets_half_of_the_room_for_groups(monkeypatch: pytest.MonkeyPatch) -> None:
