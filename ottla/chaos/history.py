@@ -43,6 +43,8 @@ class RunStarted(HistoryEvent, frozen=True, tag="run"):
     """The command, the versions and the host."""
     planned_faults: int = 0
     """How many faults the test injects if the cluster recovers from each at once."""
+    instances: tuple[str, ...] = ()
+    """The names of the instances of the service under test."""
 
 
 class ClientStarted(HistoryEvent, frozen=True, tag="client"):
@@ -114,10 +116,37 @@ class RegisterOp(HistoryEvent, frozen=True, tag="register"):
 
 
 class AppRecordSent(HistoryEvent, frozen=True, tag="app-send"):
-    """The app's topic has acknowledged a record. The numbers of a key follow the order of its records."""
+    """An input of the app: a record, or a request of the input command. The numbers of a key follow its order."""
 
     number: int
     key: str
+    id: str = ""
+    """Identifies the input in the results of a service."""
+    start: Time = 0
+    partition: int = -1
+    """It is -1 for a request, whose partition and offset the test does not know."""
+    offset: int = -1
+    status: OpStatus = "ok"
+    """It is "info" without an acknowledgement: the input may have an effect, but is promised none."""
+
+
+class AppResultSeen(HistoryEvent, frozen=True, tag="app-result"):
+    """The number of results of an id has changed. It falls if a command no longer prints an effect."""
+
+    id: str
+    count: int
+    after: Time
+    """The last time at which the old number was certainly right. A command shows results late."""
+    partition: int = -1
+    offset: int = -1
+    is_dead_letter: bool = False
+
+
+class AppLogged(HistoryEvent, frozen=True, tag="app-log"):
+    """An instance of the service has printed a line."""
+
+    instance: str
+    text: str
 
 
 class HandlerOp(HistoryEvent, frozen=True, tag="handler"):
@@ -132,7 +161,10 @@ class HandlerOp(HistoryEvent, frozen=True, tag="handler"):
 class AppFinished(HistoryEvent, frozen=True, tag="app-finished"):
     """The app has had its time to finish all records, after the last fault."""
 
-    dead_letters: tuple[int, ...]
+    dead_letters: tuple[int, ...] = ()
+    """The numbers of the records that an `ottla.App` has given up."""
+    committed: dict[int, int] = {}
+    """The offsets that the group of a service had committed before the quiet period, by partition of its input."""
 
 
 class TransactionWrite(NamedTuple):
@@ -254,8 +286,12 @@ class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
     """The observed effect; empty if there was none."""
     lasting: bool = False
     """The service must become normal again while the fault lasts."""
+    instance: str = ""
+    """The instance of the service under test, if the fault hit that instead of nodes."""
 
     def __str__(self) -> str:
+        if self.instance:
+            return f"{self.kind} on {self.instance} at {self.start:.1f} s"
         role = "" if self.role.startswith(("any", "all", "node")) else f" ({self.role.replace(':', ' of partition ')})"
         nodes = f"node{'s' * (len(self.nodes) > 1)} {', '.join(map(str, self.nodes))}"
         return f"{'lasting ' * self.lasting}{self.kind} on {nodes}{role} at {self.start:.1f} s"
@@ -315,7 +351,7 @@ E = TypeVar("E", bound=HistoryEvent)
 _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     RunStarted | ClientStarted | SendOp | PollOp | AssignOp | CommitOp | RegisterOp | FinalRead | FaultInjected
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
-    | AppRecordSent | HandlerOp | AppFinished | WarningRaised
+    | AppRecordSent | AppResultSeen | AppLogged | HandlerOp | AppFinished | WarningRaised
     | TransactionOp | CommittedPollOp | DeleteRecordsOp | TransactionsFinished
     | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished
 )  # fmt: skip

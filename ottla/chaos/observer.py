@@ -34,6 +34,8 @@ class ClusterObserver:
         self.expects_topic = False
         self.other_topics: list[str] = []
         """Topics that clients use, and that must be in sync if they exist."""
+        self.input_topic = ""
+        """The topic that the service under test reads. The roles "leader" and "follower" refer to it."""
         self.transaction_topics: list[str] = []
         self.storage_topics: list[str] = []
         self.transaction_inputs: dict[str, tuple[str, int]] = {}
@@ -132,10 +134,19 @@ class ClusterObserver:
                 leaders = {self._controller, *(layout.leader for layout in self.layouts.values())}
                 candidates = tuple(node for node in candidates if node not in leaders)
             case "leader" | "follower":
-                layout = self.layouts[int(number)]
+                layout = self.layouts[int(number)] if number else await self._layout_of_input(rng)
+                if layout is None:
+                    return ()
                 candidates = tuple(node for node in layout.replicas if (node == layout.leader) == (name == "leader"))
         candidates = tuple(node for node in candidates if node in self._target.ids)
         return (rng.choice(candidates),) if candidates else ()
+
+    async def _layout_of_input(self, rng: random.Random) -> PartitionLayout | None:
+        try:
+            layouts = await self._target.admin.layouts(self._source(), self.input_topic)
+        except ClientError:
+            return None
+        return layouts[rng.choice(sorted(layouts))] if layouts else None
 
     async def role_to_replace(self, node: int) -> str:
         """Return a role that this node or no node has, such as "the controller"; "" if other nodes have them all."""

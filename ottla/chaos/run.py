@@ -3,7 +3,10 @@
 import asyncio
 from collections.abc import Iterator, Mapping
 
-from ottla.chaos.apps.app_run import AppUnderTest
+from msgspec.structs import replace
+
+from ottla.chaos.apps.python_app import PythonApp
+from ottla.chaos.apps.service import ServiceUnderTest
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.failover import with_client_timeouts, with_downtime_limits
@@ -16,11 +19,11 @@ from ottla.chaos.final_checks import FinalChecks
 from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, ViolationObserved, WarningRaised
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.scenario import ChaosScenario, Workload
 from ottla.chaos.shares.workload import ShareClients
 from ottla.chaos.storage.restores import URL_KEY, RestoreCheck
 from ottla.chaos.storage.workload import StorageClients
-from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget, ServiceInstances
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.workload import TransactionClients
 from ottla.client.errors import ClientError
@@ -32,14 +35,25 @@ START_TIMEOUT_S = 90.0
 REPORT_OBSTACLE_AFTER_S = 10.0
 """After this time, the user learns why the test has not begun."""
 REPLICAS = 3
+WORKLOAD_BESIDE_SERVICE = Workload(rate=10, producers=("grpc",), consumers=("grpc",), groups=())
+"""The default with a service. It checks the cluster, and leaves the processor to the service."""
 NOT_FOUND_CODES = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUND)
 
 
 class ChaosRun:
     """Runs a scenario on a real or simulated cluster. `recorder` has the history."""
 
-    def __init__(self, scenario: ChaosScenario, target: ChaosTarget, topic: str) -> None:
-        """Plan the test. `topic` must not be in use, and also begins the names of the groups. Raises ChaosError."""
+    def __init__(
+        self, scenario: ChaosScenario, target: ChaosTarget, topic: str, instances: ServiceInstances | None = None
+    ) -> None:
+        """Plan the test. Raises ChaosError.
+
+        Args:
+            topic: It must not be in use, and also begins the names of the groups.
+            instances: Those of the scenario's service, if it has one.
+        """
+        if scenario.service and scenario.workload == Workload():
+            scenario = replace(scenario, workload=WORKLOAD_BESIDE_SERVICE)
         self.scenario = scenario = with_client_timeouts(scenario)
         assert scenario.seed is not None
         self._target = target
@@ -52,12 +66,20 @@ class ChaosRun:
             scenario.workload, target, topic, scenario.seed, self.recorder, large_records=large_records
         )
         self._storage = StorageClients(scenario.storage, target, topic, scenario.seed, self.recorder)
-        self._app = AppUnderTest(scenario.app, target, scenario.seed, self.recorder) if scenario.app else None
+        self._app: PythonApp | ServiceUnderTest | None = None
+        self.service: ServiceUnderTest | None = None
+        if scenario.service is not None:
+            assert instances is not None
+            self._app = self.service = ServiceUnderTest(scenario, target, instances, topic, self.recorder)
+        elif scenario.app is not None:
+            self._app = PythonApp(scenario, target, self.recorder)
         self._transactions: TransactionClients | None = None
         if scenario.transactions is not None:
             self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
         self._shares = ShareClients(scenario, target, topic, self.recorder) if scenario.shares else None
-        self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
+        group = (scenario.app and scenario.app.group) or f"{topic}-group-1"
+        self.observer = ClusterObserver(target, topic, group, self.recorder)
+        self.observer.input_topic = scenario.service.topics[0] if scenario.service else ""
         self.observer.hosts = scenario.hosts if isinstance(target, OwnedTarget) else []
         self._restores: RestoreCheck | None = None
         options = scenario.simulator
@@ -69,7 +91,7 @@ class ChaosRun:
         self.ready_at: float | None = None
         """When all clients had begun to work."""
         self.leftovers: list[str] = []
-        """Why topics or groups of the test could not be deleted."""
+        """What the test could not delete or undo, and why."""
         self._has_topic = False
 
     async def execute(self, environment: Mapping[str, str]) -> None:
@@ -90,6 +112,7 @@ class ChaosRun:
                     watches=watches,
                     environment={**environment},
                     planned_faults=planned,
+                    instances=self.service.instances.names if self.service else (),
                 )
                 recorder.record(started)
             # A task of its own, awaited here: a failed TaskGroup may leave a cancellation request on its task.
@@ -114,6 +137,8 @@ class ChaosRun:
 
     async def _clean_up(self) -> None:
         self.phase = "cleaning up"
+        if self.service is not None:
+            self.leftovers += await self.service.close()
         if self._has_topic and not isinstance(self._target, OwnedTarget):
             await self._delete_topics_and_groups()
         await self._target.close()
@@ -126,6 +151,8 @@ class ChaosRun:
             if (self.scenario.node_config or self.scenario.host_load) and not isinstance(self._target, OwnedTarget):
                 text = "The cluster was already running, so node_config and host_load were not applied."
                 self.recorder.record(WarningRaised(self.recorder.now(), text))
+            if self.scenario.waits_for_failovers and len(self._target.ids) == 1:
+                raise ChaosError("no other node can take over in a cluster of one: remove until_failover")
             await self._create_topic()
             self.phase = "starting clients"
             await self._start_clients(tasks)
@@ -140,7 +167,8 @@ class ChaosRun:
             if self._shares is not None:
                 await self._shares.finish_shares(self.scenario.guarantees.recovery_seconds)
             if self._app is not None:
-                await self._app.finish_app(self.scenario.guarantees.recovery_seconds)
+                self.phase = "waiting for the last results"
+                await self._app.finish_app()
             if self._restores is not None:
                 await self._restores.end_backups()
             if self.scenario.simulator is not None and isinstance(self._target, SimulatedTarget):
@@ -153,7 +181,7 @@ class ChaosRun:
 
     async def _start_clients(self, tasks: asyncio.TaskGroup) -> None:
         if self._app is not None:
-            await self._app.start_app(tasks, self.scenario.workload.partitions, REPLICAS)
+            await self._app.start_app(tasks, self.scenario.workload.partitions, min(REPLICAS, len(self._target.ids)))
         await self.clients.start_clients(tasks, START_TIMEOUT_S)
         self.observer.other_topics = [*self._retry_logs(), *(self._app.topics if self._app else ())]
         if self._transactions is not None:
@@ -169,7 +197,9 @@ class ChaosRun:
     async def _inject_faults(self, tasks: asyncio.TaskGroup) -> None:
         target = self._target
         disturbing = tasks.create_task(target.disturb()) if isinstance(target, SimulatedTarget) else None
-        nemesis = Nemesis(self.scenario, target, self.observer, self.recorder, clients=self.clients)
+        nemesis = Nemesis(
+            self.scenario, target, self.observer, self.recorder, clients=self.clients, service=self.service
+        )
         if not await nemesis.inject_faults(self._plan):
             raise ChaosError("the state of the nodes is unknown, so the log was not read")
         if disturbing is not None:

@@ -1,11 +1,12 @@
 """A scenario: workload, faults, guarantees and seed. Its TOML file has the same structure (docs/reference/chaos.md)."""
 
 import random
+import re
 from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
-from msgspec.structs import replace
+from msgspec.structs import fields, replace
 
 RECORDS_MAX = 5_000_000
 """The checkers keep a whole history in memory, about a kilobyte for each record."""
@@ -16,6 +17,12 @@ BASELINE_S = 3.0
 ADAPTATION_S = 10.0
 """So long after the start of a lasting fault, the service must be normal again."""
 LASTING_MIN_S = ADAPTATION_S + 4
+QUIET_MIN_S = 10.0
+COMMAND_PAUSE_MIN_S = 5.0
+"""The command for results runs about once a second, which is too rarely to measure shorter pauses."""
+APP_ROLE = "app"
+"""The role of a fault that hits an instance of the service instead of a node."""
+APP_FAULTS = ("kill", "pause", "restart", "isolate")
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 ProducerKind = Literal["grpc", "grpc-plain", "grpc-acks-1", "kafka", "kafka-plain", "kafka-acks-1", "publish"]
@@ -30,7 +37,7 @@ StorageTopic = Literal["compacted", "trimmed", "tiered", "chained"]
 ReplicaDamage = Literal["flip", "zero", "lose-tail", "lose-segment", "lose-folder", "roll-back"]
 _PLAIN_ROLES = (
     "any|all|host|controller|coordinator|non-leader|transaction-coordinator|transaction-leader"
-    "|share-coordinator|share-group-coordinator"
+    "|share-coordinator|share-group-coordinator|app"
 )
 NodeRole = Annotated[str, Meta(pattern=rf"^({_PLAIN_ROLES}|(leader|follower)(:\d{{1,3}})?|node:\d{{1,9}})$")]
 
@@ -94,24 +101,152 @@ class Workload(_Section, frozen=True):
         )
 
 
+class AppInput(_Section, frozen=True, omit_defaults=True):
+    """A shell command that drives a service. The test runs it again and again, each time with a new $id."""
+
+    command: Annotated[str, Meta(min_length=1)]
+    """It prints the id of each request that the service has accepted, one per line."""
+    service: str = ""
+    """The compose service in which the command runs. By default, it runs where the test does."""
+
+
+class AppResults(_Section, frozen=True, omit_defaults=True):
+    """Where the effects of a service show: in a topic, or in the output of a shell command."""
+
+    topic: str = ""
+    key: bool = False
+    """The id is the record's key."""
+    header: str = ""
+    pointer: Annotated[str, Meta(pattern="^(/|$)")] = ""
+    """A JSON pointer (RFC 6901) to the id in the value, such as "/order/id"."""
+    regex: str = ""
+    """Finds the id in the value: its first group, or else the whole match."""
+    command: str = ""
+    """It prints one id for each effect so far, one per line."""
+    service: str = ""
+    """The compose service in which the command runs."""
+    per_input: Annotated[int, Meta(ge=1, le=1000)] = 1
+    """How many results one input has."""
+
+    def __post_init__(self) -> None:
+        places = sum(map(bool, (self.key, self.header, self.pointer, self.regex)))
+        if bool(self.topic) == bool(self.command):
+            raise ValueError("results need either a `topic` or a `command`")
+        if self.topic and (places != 1 or self.service):
+            raise ValueError(
+                f"say where the id is in {self.topic}, with only one of key = true, header, pointer, regex"
+            )
+        if self.command and places:
+            raise ValueError("a command prints plain ids: remove key, header, pointer and regex")
+        try:
+            re.compile(self.regex)
+        except re.error as error:
+            raise ValueError(f"regex = {self.regex!r} is not a regular expression: {error}") from None
+
+
 class AppWorkload(_Section, frozen=True):
-    """An `ottla.App` whose handlers run under the faults."""
+    """The application under test: an `ottla.App` that runs inside the test, or a service in any language."""
 
     file: str = ""
-    """The Python file with the app. The default app has a handler that fails for some records."""
+    """The Python file with an `ottla.App`. The default app has a handler that fails for some records."""
+    service: str = ""
+    """A service of the compose project. Each of its containers is an instance."""
+    command: str = ""
+    """A shell command that runs one instance of a service."""
+    instances: Annotated[int, Meta(ge=1, le=20)] = 2
+    """How many times the test starts `command`."""
     topics: Annotated[tuple[str, ...], Meta(min_length=1, max_length=20)] = ("orders",)
-    """The test creates them, and sends its records to the first."""
+    """The test creates those that are missing, and sends its records to the first."""
+    key: str = "$key"
     value: str = "$n"
-    """The value of each record; $n stands for its number and $key for its key."""
+    """In a record, $n stands for its number, $id for a number that no other test uses, and $key for one of `keys`."""
+    headers: dict[str, str] = {}
     keys: Annotated[int, Meta(ge=1, le=10_000)] = 10
     rate: Annotated[float, Meta(ge=1, le=1000)] = 5
+    input: AppInput | None = None
+    """Drives the service instead of the test's records."""
+    results: AppResults | None = None
+    dead_letters: str | AppResults = ""
+    """The topic of the dead letters. An `ottla.App` has that of its group by default, and a service has none."""
+    promise: Literal["at-least-once", "exactly-once"] = "at-least-once"
+    ordered: bool | None = None
+    """Whether the order of each key is promised. By default, only an `ottla.App` promises it."""
+    longest_pause_seconds: Seconds | None = None
+    """The longest time in which inputs may wait while none of their partition gets its result."""
+    group: str = ""
+    """The service's consumer group. Its committed offsets tell a lost record from one that still waits."""
+    session_timeout_seconds: Annotated[float, Meta(gt=0, le=3600)] = 45
+    """How long the cluster waits for a silent instance. A pause or a cut of an instance lasts longer."""
+    quiet_seconds: Seconds | None = None
+    """How long no result may have arrived before a missing one counts as lost."""
     restart_every: Annotated[float, Meta(ge=1)] | None = None
     redeliver: Annotated[float, Meta(ge=0, le=0.5)] = 0.05
     """The share of successful first attempts that are repeated, as after a crash."""
-    ordered: bool = True
-    """Whether the app promises the order of each key."""
-    dead_letters: str = ""
-    """The topic of the dead letters, if it is not the group's."""
+
+    @property
+    def is_service(self) -> bool:
+        """Whether the application runs outside the test, which then sees only its results."""
+        return bool(self.service or self.command)
+
+    @property
+    def promises_order(self) -> bool:
+        """`ordered`, or its default."""
+        return not self.is_service if self.ordered is None else self.ordered
+
+    @property
+    def quiet_s(self) -> float:
+        """`quiet_seconds`, or its default, which lets a lock or a session expire."""
+        return self.quiet_seconds or max(QUIET_MIN_S, self.session_timeout_seconds)
+
+    def __post_init__(self) -> None:
+        if sum(map(bool, (self.file, self.service, self.command))) > 1:
+            raise ValueError("name only one of file, service and command")
+        if not self.command:
+            self._refuse("applies only to `command`; compose sets the replicas of a service", "instances")
+        if not self.is_service:
+            keys = "input", "results", "promise", "longest_pause_seconds", "group", "session_timeout_seconds"
+            self._refuse("needs a `service` or a `command`", *keys, "quiet_seconds")
+            if not isinstance(self.dead_letters, str):
+                raise ValueError("the `dead_letters` of an ottla.App are the name of a topic")
+            return
+        self._refuse("applies only to `file`; use faults with the role app", "restart_every", "redeliver")
+        if self.results is None:
+            raise ValueError('a service needs `results`, such as { topic = "invoices", pointer = "/order" }')
+        self._check_input()
+        self._check_promises(self.results)
+
+    def _refuse(self, reason: str, *keys: str) -> None:
+        for field in fields(self):
+            default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+            if field.name in keys and getattr(self, field.name) != default:
+                raise ValueError(f"`{field.name}` {reason}")
+
+    def _check_input(self) -> None:
+        if self.input is not None:
+            self._refuse(
+                "describes the test's own records, which `input` replaces", "topics", "key", "value", "headers"
+            )
+            if self.dead_letters and isinstance(self.dead_letters, str):
+                raise ValueError('with `input`, say where a dead letter has its id: { topic = "...", pointer = "/id" }')
+        elif not any(re.search(r"\$(id\b|\{id\})", text) for text in (self.key, self.value, *self.headers.values())):
+            raise ValueError("""each record needs its id: put $id into it, as in value = '{"id": $id}'""")
+        if not self.service and any(table and table.service for table in (self.input, self.results)):
+            raise ValueError("a command can run in a compose service only if the app is a `service`, too")
+        if isinstance(self.dead_letters, AppResults) and (self.dead_letters.command or self.dead_letters.per_input > 1):
+            raise ValueError("`dead_letters` takes only a topic and the place of the id")
+
+    def _check_promises(self, results: AppResults) -> None:
+        """Refuse promises that the results cannot show, because the test would pass without checking them."""
+        if self.input is None and results.topic == self.topics[0]:
+            raise ValueError(f"the test's own records in {results.topic} would count as results: name another topic")
+        if self.ordered and (results.command or self.input):
+            raise ValueError("`ordered` can be checked only for the test's own records, with results in a topic")
+        if self.ordered and not re.fullmatch(r"[^$]*(\$(key\b|\{key\})[^$]*)*", self.key):
+            raise ValueError(
+                f"with key = {self.key!r}, no two records have the same key: remove `ordered`, or use $key"
+            )
+        if results.command and (self.longest_pause_seconds or COMMAND_PAUSE_MIN_S) < COMMAND_PAUSE_MIN_S:
+            raise ValueError(f"a command cannot show pauses below {COMMAND_PAUSE_MIN_S:g} s: raise the limit")
 
 
 class TransactionWorkload(_Section, frozen=True):
@@ -312,6 +447,11 @@ class ChaosScenario(_Section, frozen=True):
         return [tuple(range(first, self.nodes + 1, count)) for first in range(1, count + 1)]
 
     @property
+    def service(self) -> AppWorkload | None:
+        """The app, if it is a service that runs outside the test."""
+        return self.app if self.app is not None and self.app.is_service else None
+
+    @property
     def waits_for_failovers(self) -> bool:
         """Whether any fault has `until_failover`."""
         return any(rule.until_failover for rule in self.faults)
@@ -331,6 +471,8 @@ class ChaosScenario(_Section, frozen=True):
             records += self.seconds * self.storage.rate * len(self.storage.topics)
         if records > RECORDS_MAX:
             raise ValueError(f"{records:,.0f} records exceed the limit of {RECORDS_MAX:,}: lower the rate or the time")
+        if self.service and not self.faults:
+            raise ValueError('a service needs [[faults]], such as kinds = ["kill"] with roles = ["app", "leader"]')
         for number, feature in enumerate(self.features):
             for relation, other in (("requires", feature.requires), ("excludes", feature.excludes)):
                 if other not in ("", *(earlier.name for earlier in self.features[:number])):

@@ -1,1 +1,1 @@
-"""Runs the handlers of an `ottla.App` during a test. Start with `app_run.py`."""
+"""The application under test: an `ottla.App` (`python_app.py`), or a service in any language (`service.py`)."""

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from ottla.chaos.history import HistoryEvent
+from ottla.chaos.history import FaultInjected, HistoryEvent
 
 CHECKS = {
     "lost-write": "Every record that was acknowledged or read is still in the log at the end.",
@@ -32,7 +32,10 @@ CHECKS = {
     "skipped-record": "A share group's start offset passes no record that it must still deliver.",
     "stuck-record": "After the faults, the start offset of a share group passes every acknowledged record.",
     "unhandled": "Every record of the app is handled, or is a dead letter.",
-    "effect-order": "No handler gets a record before the previous one with its key was handled.",
+    "duplicate-effect": "No input of a service that promises exactly-once has more results than it should.",
+    "effect-order": "The app handles no record before the previous one with its key.",
+    "app-stalled": "After the faults, the service works through its inputs again.",
+    "app-pause": "No input of a service waits longer than longest_pause_seconds while its partition stands still.",
     "app-check": "The app's own function check() raises no exception at the end.",
     "wrong-read": "Compacted, trimmed and tiered topics return what was written, and keep what they must keep.",
     "wrong-restore": "A restore has every earlier record, whole transactions, and the cause of every effect.",
@@ -65,3 +68,7 @@ class Anomaly(msgspec.Struct, frozen=True):
     """A limit of time was missed by less than an overloaded host has cost at that moment, or the host has delayed a
     wait that did not end.
     """
+    ids: tuple[str, ...] = ()
+    """The inputs of a service that are affected. One anomaly has all of them that belong to the same fault."""
+    fault: FaultInjected | None = None
+    """The likely cause of an anomaly of a service."""

@@ -55,7 +55,9 @@ class ClientDowntime(msgspec.Struct, frozen=True):
     gaps: tuple[Gap, ...]
 
 
-class _Wait(NamedTuple):
+class Wait(NamedTuple):
+    """The time that a client has waited for one record."""
+
     end: float
     start: float
     succeeded: bool
@@ -66,12 +68,12 @@ def measure_downtime(history: History) -> list[ClientDowntime]:
     sends = history.of_type(SendOp)
     faults = history.faults
     finals = history.of_type(FinalRead)
-    waits: dict[tuple[bool, str, int], list[_Wait]] = defaultdict(list)
+    waits: dict[tuple[bool, str, int], list[Wait]] = defaultdict(list)
 
     def add_wait(send: SendOp, client: str, end: float, *, reads: bool, succeeded: bool) -> None:
         # The warm-up is not downtime. But a client that works through its backlog from that time is being served.
         if end >= history.ready_at:
-            waits[reads, client, send.partition].append(_Wait(end, max(send.start, history.ready_at), succeeded))
+            waits[reads, client, send.partition].append(Wait(end, max(send.start, history.ready_at), succeeded))
 
     for send in sends:
         add_wait(send, send.client, send.time, reads=False, succeeded=send.status == "ok")
@@ -90,7 +92,7 @@ def measure_downtime(history: History) -> list[ClientDowntime]:
     downtimes = []
     for (reads, client, partition), client_waits in sorted(waits.items()):
         client_waits.sort()
-        all_gaps = (Gap(client, partition, *period, _cause(faults, *period)) for period in _gaps(client_waits))
+        all_gaps = find_gaps(client, partition, client_waits, faults)
         gaps = tuple(gap for gap in all_gaps if not _is_first_rebalance(gap, history))
         down_s = sum(gap.seconds for gap in gaps if gap.seconds >= DOWNTIME_MIN_S)
         availability = 1 - down_s / (client_waits[-1].end - min(wait.start for wait in client_waits)) if down_s else 1.0
@@ -114,14 +116,14 @@ def _is_first_rebalance(gap: Gap, history: History) -> bool:
     )
 
 
-def _gaps(waits: Sequence[_Wait]) -> Iterator[tuple[float, float]]:
-    """Yield the start and end of each gap. The waits must be ordered by their ends."""
+def find_gaps(client: str, partition: int, waits: Sequence[Wait], faults: Sequence[FaultInjected]) -> Iterator[Gap]:
+    """Yield the times in which a client waited and nothing succeeded. The waits must be ordered by their ends."""
     earliest_starts = list(accumulate((wait.start for wait in reversed(waits)), min))[::-1]
     since = earliest_starts[0]
     for index, wait in enumerate(waits, 1):
         is_last = index == len(waits)
         if (wait.succeeded or is_last) and wait.end - since >= GAP_MIN_S:
-            yield since, wait.end
+            yield Gap(client, partition, since, wait.end, _cause(faults, since, wait.end))
         if wait.succeeded and not is_last:
             since = max(wait.end, earliest_starts[index])
 

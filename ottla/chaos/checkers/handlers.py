@@ -14,11 +14,11 @@ def check_handlers(history: History) -> Iterator[Anomaly]:
         if call.status != "fail":
             first_successes.setdefault(call.number, call)
     app = history.run.scenario.app
-    for finished in history.of_type(AppFinished)[-1:]:
+    for finished in () if history.run.scenario.service else history.of_type(AppFinished)[-1:]:
         dead_letters, latest = set(finished.dead_letters), dict[str, HandlerOp]()
         for sent in sorted(history.of_type(AppRecordSent), key=lambda record: record.number):
             first, before = first_calls.get(sent.number), latest.get(sent.key)
-            if first and before and _overtakes(first, before) and (app is None or app.ordered):
+            if first and before and _overtakes(first, before) and (app is None or app.promises_order):
                 text = f"the handler got record {sent.number} of {sent.key} before it had finished {before.number}"
                 yield Anomaly("effect-order", first.start, text, (first, before))
             if sent.number in dead_letters:

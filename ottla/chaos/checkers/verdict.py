@@ -14,6 +14,7 @@ from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log, sends_during_epoch_bumps
+from ottla.chaos.checkers.services import ServiceChecker, ServiceOutcome
 from ottla.chaos.checkers.shares import check_shares, exercised_share_checks
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
 from ottla.chaos.checkers.transactions import check_transactions, exercised_transaction_checks
@@ -36,7 +37,7 @@ from ottla.chaos.history import (
     ViolationObserved,
     WarningRaised,
 )
-from ottla.chaos.scenario import FaultRule
+from ottla.chaos.scenario import APP_ROLE, AppWorkload, FaultRule
 
 EXIT_CODES = {"pass": 0, "fail": 1, "inconclusive": 3}
 INJECTED_SHARE_MIN = 1 / 3
@@ -59,13 +60,16 @@ class Verdict(msgspec.Struct, frozen=True):
     longest_gap: Gap | None
     faults: list[FaultInjected]
     downtime: list[ClientDowntime]
+    service: ServiceOutcome | None = None
 
 
 def judge_history(history: History) -> Verdict:
     """Return the verdict. An anomaly fails a test even if it is incomplete; only a complete test can pass."""
     downtime = measure_downtime(history)
-    doubts = list(_doubts(history, downtime))
+    service = ServiceChecker(history) if history.run.scenario.service else None
+    doubts = [*_doubts(history, downtime), *(service.doubts() if service else ())]
     anomalies = [
+        *(service.anomalies() if service else ()),
         *check_log(history),
         *check_consumers(history),
         *check_handlers(history),
@@ -81,12 +85,12 @@ def judge_history(history: History) -> Verdict:
         anomalies += check_registers(history)
     except SearchLimitError as error:
         doubts.append(f"The search has ended: {error}.")
-    counts, examples, order = Counter[str](), list[Anomaly](), list(CHECKS)
-    for anomaly in sorted(
-        anomalies, key=lambda anomaly: (anomaly.host_explains, order.index(anomaly.name), anomaly.time)
-    ):
-        counts[anomaly.name] += 1
-        if counts[anomaly.name] <= EXAMPLES_MAX:
+    order = list(CHECKS)
+    anomalies.sort(key=lambda anomaly: (anomaly.host_explains, order.index(anomaly.name), anomaly.time))
+    counts, examples = Counter[str](), list[Anomaly]()
+    for anomaly in anomalies:
+        counts[anomaly.name] += len(anomaly.ids) or 1
+        if sum(example.name == anomaly.name for example in examples) < EXAMPLES_MAX:
             examples.append(anomaly)
     warnings, unused = list(host_warnings(history)), _unused_checks(history, rates)
     acknowledged = sum(send.status == "ok" for send in history.of_type(SendOp))
@@ -94,6 +98,8 @@ def judge_history(history: History) -> Verdict:
     result: Literal["pass", "fail", "inconclusive"]
     if anomalies and all(anomaly.host_explains for anomaly in anomalies):
         result, explanation = "inconclusive", f"The host was overloaded, which may be why {examples[0].text}."
+    elif service and anomalies and anomalies[0].ids:
+        result, explanation = "fail", service.summary(anomalies)
     elif anomalies:
         more = f" ({len(anomalies):,} anomalies in all)" if len(anomalies) > 1 else ""
         result, explanation = "fail", f"{examples[0].name}: {examples[0].text}{more}."
@@ -103,12 +109,11 @@ def judge_history(history: History) -> Verdict:
         through = f"{len(faults)} fault{'s' * (len(faults) != 1)}"
         if skipped:
             through += f"; not tested: {skipped[0] if len(skipped) == 1 else f'{len(skipped)} planned kinds of faults'}"
-        work = f"{acknowledged:,} acknowledged records"
-        if transactions := history.of_type(TransactionOp):
-            work += f", {len(transactions):,} transactions"
-        if deliveries := sum(len(fetch.records) for fetch in history.of_type(ShareFetchOp)):
-            work += f", {deliveries:,} deliveries to a share group"
-        result, explanation = "pass", f"Every guarantee held for {work} and {through}."
+        result = "pass"
+        if service:
+            explanation = f"{service.success()}, through {through}."
+        else:
+            explanation = f"Every guarantee held for {_work(history, acknowledged)} and {through}."
     if skipped:
         warnings.append(f"These kinds of faults did not occur before the test ended: {', '.join(skipped)}.")
     if unprotected := sends_during_epoch_bumps(history):
@@ -126,7 +131,17 @@ def judge_history(history: History) -> Verdict:
         longest_gap=longest,
         faults=faults,
         downtime=downtime,
+        service=service.outcome(examples) if service else None,
     )
+
+
+def _work(history: History, acknowledged: int) -> str:
+    work = f"{acknowledged:,} acknowledged records"
+    if transactions := history.of_type(TransactionOp):
+        work += f", {len(transactions):,} transactions"
+    if deliveries := sum(len(fetch.records) for fetch in history.of_type(ShareFetchOp)):
+        work += f", {deliveries:,} deliveries to a share group"
+    return work
 
 
 def _observed_anomalies(history: History) -> Iterator[Anomaly]:
@@ -143,7 +158,7 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
         yield f"The test was not completed: {aborted.reason}."
     yield from _doubts_about_faults(history)
     yield from doubts_about_adaptation(history)
-    if history.run.scenario.app is not None:
+    if history.run.scenario.app is not None and not history.run.scenario.service:
         calls = history.of_type(HandlerOp)
         if all(call.status == "fail" for call in calls):
             yield f"No call of a handler succeeded{f'; the first raised {calls[0].error}' if calls else ''}."
@@ -170,7 +185,10 @@ def _doubts_about_faults(history: History) -> Iterator[str]:
     are_few = len(faults) < INJECTED_SHARE_MIN * history.run.planned_faults
     if history.run.scenario.faults and not faults:
         yield "No fault was injected."
-    elif are_few and any(host_warnings(history)) and not history.of_type(RunAborted):
+    # Each fault also waits for the service, which may need far longer than the cluster.
+    elif (
+        are_few and not history.run.scenario.service and any(host_warnings(history)) and not history.of_type(RunAborted)
+    ):
         yield (
             f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected, because the host was "
             f"overloaded: use an idle host, or raise `seconds`."
@@ -182,8 +200,11 @@ def _doubts_about_faults(history: History) -> Iterator[str]:
 
 
 def _skipped_kinds(history: History, rules: Sequence[FaultRule]) -> list[str]:
-    injected = {fault.kind for fault in history.of_type(FaultInjected)}
-    return sorted({kind for rule in rules for kind in rule.kinds} - injected)
+    def name(kind: str, role: str) -> str:
+        return f"{kind} on {'the app' if role == APP_ROLE else 'a node'}" if history.run.scenario.service else kind
+
+    injected = {name(fault.kind, fault.role) for fault in history.of_type(FaultInjected)}
+    return sorted({name(kind, role) for rule in rules for kind in rule.kinds for role in rule.roles} - injected)
 
 
 def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
@@ -200,6 +221,7 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         operation.status == "ok" and operation.function != "read" for operation in history.of_type(RegisterOp)
     )
     is_complete = bool(history.of_type(FinalRead))
+    app, has_app_finished = run.scenario.app or AppWorkload(), bool(history.of_type(AppFinished))
     senders = [
         history.client(name) for name in {send.client for send in history.of_type(SendOp) if send.status == "ok"}
     ]
@@ -216,9 +238,12 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "lost-commit": has_handover,
         "overlapping-owners": has_handover,
         "nonlinearizable": has_write,
-        "unhandled": bool(history.of_type(AppFinished)),
-        "effect-order": bool(history.of_type(AppFinished)) and (run.scenario.app is None or run.scenario.app.ordered),
-        "app-check": bool(history.of_type(AppFinished)) and "app-check" in run.watches,
+        "unhandled": has_app_finished,
+        "duplicate-effect": has_app_finished and app.promise == "exactly-once",
+        "effect-order": has_app_finished and app.promises_order,
+        "app-stalled": has_app_finished and app.is_service,
+        "app-pause": has_app_finished and app.longest_pause_seconds is not None,
+        "app-check": has_app_finished and "app-check" in run.watches,
         **{name: name in run.watches for name in ("crash", "invariant", "judged-slow")},
         **{name: name in run.watches and is_complete for name in ("wrong-read", "wrong-restore", "unrepaired")},
         "no-adaptation": any(fault.lasting for fault in history.faults),

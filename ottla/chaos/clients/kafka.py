@@ -41,6 +41,8 @@ OFFSET_FETCH_FAILED = "Failed to fetch committed offsets"
 """After this error, librdkafka never starts to read the assigned partitions (its issue 5586)."""
 
 T = TypeVar("T")
+DeliveryReport = Future[tuple[Any, Any]]
+"""The error or None, and the message."""
 
 
 class KafkaWorkloadProducer:
@@ -84,24 +86,27 @@ class KafkaWorkloadProducer:
         self._producer.close()
 
     async def send_value(self, partition: int, value: str) -> int:
-        result: Future[tuple[Any, Any]] = Future()
+        fields = {"partition": partition, "headers": [*self._padding], "timestamp": self._timestamp_ms()}
+        _, offset = await self.position_of(self.queue(self._topic, value.encode(), **fields))
+        return offset
+
+    def queue(self, topic: str, value: bytes, **fields: Any) -> DeliveryReport:
+        """Give a record to the library. `fields` are further arguments of its `produce`. Raises NotSentError."""
+        report: DeliveryReport = Future()
         # A running future cannot be cancelled, so the callback can always complete it.
-        result.set_running_or_notify_cancel()
+        report.set_running_or_notify_cancel()
         try:
-            self._producer.produce(
-                self._topic,
-                value.encode(),
-                partition=partition,
-                headers=[*self._padding],
-                timestamp=self._timestamp_ms(),
-                on_delivery=lambda *args: result.set_result(args),
-            )
+            self._producer.produce(topic, value, on_delivery=lambda *args: report.set_result(args), **fields)
         except (KafkaException, BufferError) as refusal:
             raise NotSentError(str(refusal)) from refusal
-        error, message = await asyncio.wrap_future(result)
+        return report
+
+    async def position_of(self, report: DeliveryReport) -> tuple[int, int]:
+        """Wait until a record is acknowledged. Returns its partition, and its offset or -1. Raises ClientError."""
+        error, message = await asyncio.wrap_future(report)
         if error is not None:
             raise ClientError(error.str())
-        return -1 if message.offset() is None else int(message.offset())
+        return message.partition(), -1 if message.offset() is None else int(message.offset())
 
 
 class KafkaWorkloadConsumer:

@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Protocol
 
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
@@ -14,10 +15,30 @@ from ottla.chaos.faults.plan import PlannedFault
 from ottla.chaos.history import FaultInjected, RunAborted, ViolationObserved, WarningRaised
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.scenario import BASELINE_S, ChaosScenario
+from ottla.chaos.scenario import APP_ROLE, BASELINE_S, ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget
 
 POLL_S = 0.1
+
+
+class TestedService(Protocol):
+    """The service under test, as far as faults concern it."""
+
+    async def wait_for_recovery(self) -> bool:
+        """Wait until the service has caught up since the last fault. Returns False if it has stalled."""
+        ...
+
+    async def build_backlog(self) -> None:
+        """Return at a moment at which the service has records in flight."""
+        ...
+
+    def next_instance(self, rng: random.Random) -> str:
+        """Choose the instance for the next fault."""
+        ...
+
+    async def apply_fault(self, kind: str, instance: str, injection: Injection) -> str:
+        """Do to an instance what `FaultKind.apply_fault` does to nodes."""
+        ...
 
 
 class Nemesis:
@@ -33,13 +54,16 @@ class Nemesis:
         stacks_faults: bool = False,
         first_number: int = 0,
         clients: WorkloadClients | None = None,
+        service: TestedService | None = None,
     ) -> None:
         """Prepare to inject faults.
 
         Args:
             first_number: The number of the first fault, if another nemesis has worked on the target before.
             clients: The clients that a fault with `until_failover` waits for.
+            service: Each fault waits for its recovery, too, and begins when it has records in flight.
         """
+        self._service = service
         self._producers, self._readers = (clients.producers, clients.readers) if clients else ({}, {})
         self._first_number = first_number
         self._stacks_faults = stacks_faults
@@ -83,8 +107,8 @@ class Nemesis:
             if fault.role == "controller" and self._observer.has_dedicated_controller:
                 self._warn_of_dedicated_controller()
                 continue
-            nodes = await self._choose_nodes(fault, rng)
-            if not nodes:
+            nodes = () if fault.role == APP_ROLE else await self._choose_nodes(fault, rng)
+            if not nodes and fault.role != APP_ROLE:
                 if not await self._wait_for_recovery():
                     return
                 raise ChaosError(f"none of the nodes {self._target.ids} has the role {fault.role}")
@@ -93,6 +117,8 @@ class Nemesis:
             if self._recorder.now() > began + self._scenario.seconds and not fault.extends_test:
                 is_over = True
                 continue
+            if self._service is not None:
+                await self._service.build_backlog()
             self._start_fault(number, fault, nodes, rng)
             if fault.extends_test:
                 if not await self._wait_for_recovery():
@@ -111,7 +137,7 @@ class Nemesis:
         if KINDS[fault.kind].occupies_nodes:
             self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
         failover = None
-        if fault.until_failover:
+        if fault.until_failover and nodes:
             failover = FailoverCheck(
                 self._scenario, self._observer, self._recorder, producers=self._producers, readers=self._readers
             )
@@ -162,8 +188,12 @@ class Nemesis:
 
     async def _inject(self, fault: PlannedFault, injection: Injection) -> None:
         recorder, start, evidence = self._recorder, self._recorder.now(), ""
+        instance = self._service.next_instance(injection.rng) if self._service and fault.role == APP_ROLE else ""
         try:
-            evidence = await KINDS[fault.kind].apply_fault(injection)
+            if self._service is not None and instance:
+                evidence = await self._service.apply_fault(fault.kind, instance, injection)
+            else:
+                evidence = await KINDS[fault.kind].apply_fault(injection)
             if evidence and injection.failover is not None and injection.failover.outcome:
                 evidence += f"; {injection.failover.outcome}"
         except ChaosError as error:
@@ -174,7 +204,9 @@ class Nemesis:
             raise
         finally:
             recorder.record(
-                FaultInjected(recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence, fault.lasting)
+                FaultInjected(
+                    recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence, fault.lasting, instance
+                )
             )
             if KINDS[fault.kind].occupies_nodes:
                 for node in injection.nodes:
@@ -198,4 +230,4 @@ class Nemesis:
         if problem := await self._observer.wait_until_healthy(self._recovery_s):
             text = f"{self._recovery_s:g} s after the last fault, {problem}"
             self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
-        return not problem
+        return not problem and (self._service is None or await self._service.wait_for_recovery())

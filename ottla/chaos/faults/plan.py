@@ -10,7 +10,7 @@ from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.membership import LoseMajority
 from ottla.chaos.faults.outages import OffAfterOutage
 from ottla.chaos.faults.replicas import DamageReplica
-from ottla.chaos.scenario import ChaosScenario, FaultRule, ReplicaDamage
+from ottla.chaos.scenario import APP_FAULTS, APP_ROLE, ChaosScenario, FaultRule, ReplicaDamage
 
 FIRST_AT_S = 2.0
 FAILOVER_SHARE = 0.25
@@ -34,7 +34,7 @@ class PlannedFault(NamedTuple):
     @property
     def is_exclusive(self) -> bool:
         """Whether the fault needs a healthy cluster, and overlaps with no other."""
-        return self.lasting or self.until_failover or KINDS[self.kind].is_exclusive
+        return self.lasting or self.until_failover or self.role == APP_ROLE or KINDS[self.kind].is_exclusive
 
     @property
     def extends_test(self) -> bool:
@@ -63,6 +63,8 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     choices = [(rule, kind, role) for rule in scenario.faults for kind in rule.kinds for role in rule.roles]
     for rule, kind, role in choices:
         _check_choice(scenario, kind, role)
+        if rule.lasting and role == APP_ROLE:
+            raise ChaosError("a lasting fault needs the role of a node: remove the role app")
         if rule.until_failover and not KINDS[kind].can_wait_for_failover:
             raise ChaosError(f"the fault {kind} cannot last until a failover: remove until_failover")
         if rule.damage is not None and rule.damage not in getattr(KINDS[kind], "damages", ()):
@@ -71,7 +73,8 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         _check_choice(scenario, kind, "any")
 
     def planned(at: float, rule: FaultRule, kind: str, role: str) -> PlannedFault:
-        if role in ("leader", "follower"):
+        # With a service, these roles belong to its input topic, whose partitions are unknown so far.
+        if role in ("leader", "follower") and not (scenario.service and not scenario.service.input):
             role = f"{role}:{rng.randrange(scenario.workload.partitions)}"
         seconds = rule.seconds
         if scenario.overlap and rule.at is None and not rule.lasting:
@@ -99,7 +102,8 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     repeated = [choice for choice in choices if choice[0].at is None and not choice[0].once]
     at, remaining = FIRST_AT_S, repeated[:0]
     while repeated and at < scenario.seconds:
-        remaining = remaining or rng.sample(repeated, len(repeated))
+        # Each round begins with the faults of a service, so that a short test has them, too.
+        remaining = remaining or sorted(rng.sample(repeated, len(repeated)), key=lambda choice: choice[2] == APP_ROLE)
         plan.append(planned(at, *remaining.pop()))
         at += rng.expovariate(1 / scenario.fault_every) if scenario.overlap else scenario.fault_every
     return sorted((fault for fault in plan if fault.at < scenario.seconds), key=lambda fault: fault[:5])
@@ -123,6 +127,12 @@ def count_in_time(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> int:
 def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
     if kind not in KINDS:
         raise ChaosError(f"there is no fault {kind!r}: use one of {', '.join(KINDS)}")
+    if role == APP_ROLE and not scenario.service:
+        raise ChaosError("the role app needs a service: set `service` or `command` in [app]")
+    if role == APP_ROLE and kind not in APP_FAULTS:
+        raise ChaosError(f"{kind} is not a fault of a service: use {', '.join(APP_FAULTS)} with the role app")
+    if role == APP_ROLE and kind == "isolate" and scenario.app and scenario.app.command:
+        raise ChaosError("only a container can be cut from the cluster: remove isolate, or test a compose `service`")
     if role in ("all", "host") and isinstance(KINDS[kind], LoseData | DamageReplica | OffAfterOutage):
         raise ChaosError(f"{kind} is a fault of one node, which {role} is not: choose another role")
     if role == "host" and len(scenario.hosts) == scenario.nodes:

@@ -2,7 +2,7 @@
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.kinds import KINDS
-from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.scenario import APP_ROLE, ChaosScenario
 from ottla.chaos.targets.ports import ACTIONS, ChaosTarget, TargetType
 
 OPTIONS: dict[TargetType, str] = {
@@ -39,15 +39,29 @@ def _unsupported_part(scenario: ChaosScenario, target_type: TargetType, actions:
     is_own = target_type in ("simulator", "new")
     if (scenario.simulator or scenario.features) and target_type != "simulator":
         return "[simulator]" if scenario.simulator else "[[features]]"
-    # An app uses its real topics and group, and storage clients may need an object store.
-    if (scenario.app or (scenario.storage and scenario.storage.topics)) and not is_own:
-        return "[app]" if scenario.app else "[storage]"
+    # Storage clients may need an object store.
+    if scenario.storage and scenario.storage.topics and not is_own:
+        return "[storage]"
+    if part := _unsupported_part_of_app(scenario, target_type):
+        return part
     for name in _kinds(scenario):
         if (KINDS[name].needs_own_cluster and not is_own) or not actions >= {*KINDS[name].actions}:
             return f"the fault {name}"
     return ""
 
 
+def _unsupported_part_of_app(scenario: ChaosScenario, target_type: TargetType) -> str:
+    if scenario.app is None:
+        return ""
+    if not scenario.app.is_service:
+        # An `ottla.App` expects new topics and a new group.
+        return "" if target_type in ("simulator", "new") else "[app] with a Python file"
+    if target_type == "simulator" or (scenario.app.service and target_type == "new"):
+        return "[app] with `service`" if scenario.app.service else "[app] with `command`"
+    is_cut = any("isolate" in rule.kinds and APP_ROLE in rule.roles for rule in scenario.faults)
+    return "the fault isolate on app" if is_cut and target_type != "compose" else ""
+
+
 def _kinds(scenario: ChaosScenario) -> list[str]:
-    # The plan reports unknown kinds.
-    return [kind for rule in scenario.faults for kind in rule.kinds if kind in KINDS]
+    """Return the kinds of the faults of nodes. The plan reports unknown kinds."""
+    return [kind for rule in scenario.faults if {*rule.roles} != {APP_ROLE} for kind in rule.kinds if kind in KINDS]

@@ -24,11 +24,11 @@ class LaneBar(NamedTuple):
     """The bar's tooltip."""
 
 
-def state_bars(history: History, node: int) -> Iterator[LaneBar]:
-    """Return a bar for the whole test, and one to draw over it for each fault of the node."""
+def state_bars(history: History, victim: int | str) -> Iterator[LaneBar]:
+    """Return a bar for the whole test, and one to draw over it for each fault of a node or an instance."""
     yield LaneBar(0, history.end, "up", (), "up")
     for fault in history.faults:
-        if node in fault.nodes:
+        if victim in (*fault.nodes, fault.instance):
             yield LaneBar(fault.start, fault.time, STATES.get(fault.kind, "hurt"), (fault.kind,), str(fault))
 
 

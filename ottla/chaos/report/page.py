@@ -21,6 +21,7 @@ from ottla.chaos.history import (
 from ottla.chaos.report.failovers import Failover, FailoverFinder
 from ottla.chaos.report.legend import add_legend
 from ottla.chaos.report.markup import add_element
+from ottla.chaos.report.service import add_ids_and_log, add_possible_causes
 from ottla.chaos.report.timeline import TimelineDrawing
 from ottla.chaos.scenario_files import scenario_text
 
@@ -87,7 +88,9 @@ class ReportPage:
             add_element(
                 header, "p", f"Features of seed {run.scenario.seed}: {', '.join(run.scenario.chosen_features)}."
             )
-        if (gap := verdict.longest_gap) is not None:
+        if verdict.service is not None:
+            add_element(header, "p", verdict.service.figures())
+        elif (gap := verdict.longest_gap) is not None:
             line = add_element(header, "p")
             victim = f"{gap.seconds:.2f} s for {gap.client} on partition {gap.partition}"
             add_element(line, "strong", "Longest downtime: ")
@@ -107,11 +110,17 @@ class ReportPage:
             if is_first := anomaly.name != name:
                 name = anomaly.name
                 add_element(self._body, "h3", f"{name}: {self._verdict.checks[name]:,} found")
+                add_possible_causes(self._body, self._verdict, name)
             details = add_element(self._body, "details")
             if is_first:
                 details.set("open", "")
             summary = add_element(details, "summary")
             add_element(summary, "a", f"{anomaly.time:.3f} s", href=f"#anomaly-{number}").tail = f" {anomaly.text}"
+            if anomaly.fault is not None:
+                anchor = self._anchor(anomaly.fault)
+                add_element(add_element(details, "p", "Fault: "), "a", anchor.text, href=anchor.href)
+            if self._verdict.service is not None and name in self._verdict.service.possible_causes:
+                add_ids_and_log(details, self._history, anomaly)
             if anomaly.proof:
                 add_element(details, "pre", encode_events(anomaly.proof).decode())
 

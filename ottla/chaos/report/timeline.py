@@ -1,13 +1,14 @@
 """Draws a test on one time axis, as SVG: faults, nodes, throughput, latency, and the gaps of every client."""
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from xml.etree.ElementTree import Element
 
 from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S, ClientDowntime
+from ottla.chaos.checkers.services import ServiceOutcome
 from ottla.chaos.checkers.verdict import Verdict
-from ottla.chaos.history import History, HostObserved, SendOp
+from ottla.chaos.history import AppRecordSent, AppResultSeen, History, HostObserved, SendOp
 from ottla.chaos.report.lanes import LaneBar, controller_bars, leader_bars, replica_bars, state_bars
 from ottla.chaos.report.legend import PATTERNS
 from ottla.chaos.report.markup import add_element
@@ -16,6 +17,8 @@ WIDTH_MIN, WIDTH_MAX, WIDTH_PER_FAULT = 930, 60_000, 70
 LABELS_WIDTH, NOTE_WIDTH = 210, 190
 ROW, CHART, CHARACTER = 16, 70, 6.2
 BUCKET_WIDTH = 5
+PAUSE_MIN_S = 2.0
+"""Shorter pauses of a service are normal, because a command shows its results only once a second."""
 PATTERN_WIDTH_MIN = 10
 """So much of a pattern stays visible beside the text on its bar."""
 
@@ -38,6 +41,8 @@ class TimelineDrawing:
         self._draw_axis()
         self._draw_faults()
         self._draw_anomalies()
+        if self._verdict.service is not None:
+            self._draw_service(self._verdict.service)
         self._draw_nodes()
         self._draw_charts()
         self._draw_partitions()
@@ -92,6 +97,22 @@ class TimelineDrawing:
             add_element(mark, "title", f"{anomaly.name}: {anomaly.text}")
         if self._verdict.anomalies:
             self._draw_row("anomalies", (), "heading")
+
+    def _draw_service(self, service: ServiceOutcome) -> None:
+        history = self._history
+        for instance in history.run.instances:
+            self._draw_row(instance, state_bars(history, instance), "heading")
+        for partition in sorted({sent.partition for sent in history.of_type(AppRecordSent) if sent.status == "ok"}):
+            bars = [LaneBar(history.ready_at, history.end, "up", (), "results arrive")]
+            bars += [
+                LaneBar(pause.start, pause.end, "down", (f"{pause.seconds:.1f} s",), "inputs wait, and none finishes")
+                for pause in service.pauses
+                if pause.partition == partition and pause.seconds >= PAUSE_MIN_S
+            ]
+            self._draw_row("results" if partition < 0 else f"results of partition {partition}", bars, "faint")
+        per_second = Counter(int(result.time) for result in history.of_type(AppResultSeen))
+        rates = [(second + 0.5, per_second[second]) for second in range(int(history.end))]
+        self._draw_chart("results per second", rates, is_logarithmic=False)
 
     def _draw_nodes(self) -> None:
         history = self._history

@@ -1,23 +1,18 @@
 """A running cluster of Ottla, Apache Kafka or another compatible broker. Shell commands inject the faults."""
 
-import asyncio
-import os
 import shlex
-import signal
 import sys
-import tempfile
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.targets.ports import ACTIONS, TargetType
 from ottla.chaos.targets.running import RunningTarget
+from ottla.chaos.targets.shell import run_shell
 from ottla.lab.nodes import Action
 from ottla.local.cluster import LocalCluster
 
 HOOK_TIMEOUT_S = 120.0
-OUTPUT_MAX = 500
 
 
 class HookTarget(RunningTarget):
@@ -37,25 +32,14 @@ class HookTarget(RunningTarget):
     async def perform(self, action: Action, node: int) -> None:
         host = self._admin.addresses[node].rpartition(":")[0]
         command = self._hooks[action].replace("{node}", str(node)).replace("{host}", shlex.quote(host))
-        # A pipe would stay open as long as a broker that the hook starts.
-        with tempfile.TemporaryFile() as output:
-            process = await asyncio.create_subprocess_shell(
-                command, stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
-            )
-            try:
-                async with asyncio.timeout(HOOK_TIMEOUT_S):
-                    code = await process.wait()
-            except TimeoutError:
-                with suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)
-                await process.wait()
-                raise ChaosError(
-                    f"the hook `{command}` has not ended after {HOOK_TIMEOUT_S:g} s: start brokers in the background"
-                ) from None
-            if code:
-                output.seek(0)
-                text = output.read(OUTPUT_MAX).decode(errors="replace").strip()
-                raise ChaosError(f"the hook `{command}` ended with code {code}: {text or 'no output'}")
+        try:
+            result = await run_shell(command, HOOK_TIMEOUT_S)
+        except TimeoutError:
+            raise ChaosError(
+                f"the hook `{command}` has not ended after {HOOK_TIMEOUT_S:g} s: start brokers in the background"
+            ) from None
+        if result.code:
+            raise ChaosError(f"the hook `{command}` {result.failure}")
 
 
 def local_target(folder: Path) -> HookTarget:

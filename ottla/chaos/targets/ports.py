@@ -5,11 +5,14 @@ from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.impairments import Impairment
+from ottla.chaos.targets.shell import ShellResult
 from ottla.client.kafka.client import KafkaSockets
-from ottla.lab.nodes import FaultTarget
+from ottla.lab.nodes import Action, FaultTarget
 
 TargetType = Literal["simulator", "new", "compose", "hooks"]
 """The type "new" is real processes that the test starts; "hooks" is any cluster with a shell command per action."""
+LOG_LINES_MAX, LINE_MAX = 50_000, 500
+"""So many lines of each instance of a service are kept, with so many characters."""
 _PROCESS_ACTIONS = frozenset({"kill", "stop", "start", "pause", "resume"})
 ACTIONS: dict[TargetType, frozenset[str]] = {
     "compose": _PROCESS_ACTIONS | {"cut-links"},
@@ -88,6 +91,52 @@ class ChaosTarget(FaultTarget, Protocol):
 
     async def watch(self, recorder: HistoryRecorder) -> None:
         """Record violations that clients cannot see. May run until cancelled."""
+        ...
+
+
+class LogLine(NamedTuple):
+    """A line that an instance has printed."""
+
+    age_s: float
+    text: str
+
+
+class ServiceInstances(Protocol):
+    """The instances of a service: containers, or processes that the test starts. Methods raise ChaosError."""
+
+    names: tuple[str, ...]
+
+    async def open(self, target: ChaosTarget) -> None:
+        """Start the instances, unless they were running before the test."""
+        ...
+
+    async def close(self) -> None:
+        """Leave the instances as they were before `open`, even if that has failed or was never called."""
+        ...
+
+    async def perform(self, action: Action, instance: str) -> None:
+        """Kill, stop, start, pause or resume an instance. The first two wait for its end."""
+        ...
+
+    async def ended(self) -> list[str]:
+        """Return the instances that have ended since their last start by the test. No fault may be active."""
+        ...
+
+    async def log_lines(self, instance: str) -> list[LogLine]:
+        """Return the last lines that an instance has printed since `open`."""
+        ...
+
+    async def run_command(self, command: str, service: str, timeout_s: float) -> ShellResult:
+        """Run a shell command in a compose service, or where the test runs. A cancellation or TimeoutError kills it."""
+        ...
+
+
+@runtime_checkable
+class ContainerInstances(Protocol):
+    """Instances that each have a network of their own."""
+
+    async def cut_off(self, instance: str, *, is_cut: bool) -> bool:
+        """Cut a container from all nodes, or connect it again. Returns whether its connections to them time out."""
         ...
 
 

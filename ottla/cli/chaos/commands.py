@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib.util import find_spec
 from pathlib import Path
-from tempfile import mkdtemp
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -15,8 +14,6 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo, write_data
-from ottla.client.security.client_config import ENVIRONMENT_VARIABLE, default_config
-from ottla.client.security.client_settings import PROXY
 from ottla.common.platforms import require_node_support
 from ottla.errors import OttlaError
 
@@ -32,8 +29,6 @@ compose    the compose cluster: deploy/compose/chaos.yml, or --compose
 hooks      any running cluster, also Apache Kafka: --bootstrap with --hook, or --dir
 new        real processes that the test starts: the default, or --nodes 3
 simulator  virtual time: `ottla simulate`"""
-IN_COMPOSE_VARIABLE = "CHAOS_IN_COMPOSE"
-"""deploy/compose/chaos.yml sets it."""
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -102,7 +97,7 @@ def run(
         Path | None, typer.Option("--dir", help="The directory of an `ottla local` cluster.", rich_help_panel=RUNNING)
     ] = None,
     compose: Annotated[
-        str, typer.Option(help="The command for Ottla's compose project: 'docker compose'.", rich_help_panel=RUNNING)
+        str, typer.Option(help="The command for the compose project: 'docker compose'.", rich_help_panel=RUNNING)
     ] = "",
     bootstrap: Annotated[
         str, typer.Option(help="Kafka addresses of any cluster, such as Apache Kafka.", rich_help_panel=RUNNING)
@@ -116,46 +111,32 @@ def run(
             rich_help_panel=RUNNING,
         ),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the faults.", rich_help_panel=RUNNING)] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Do not ask before faults of a running cluster or a service.")
+    ] = False,
     json: common.Json = False,
 ) -> None:
     """Run a scenario on real processes.
 
     By default, it starts a cluster of its own and removes it afterwards. In the container of deploy/compose/chaos.yml,
-    it tests the compose cluster, unless you pass --nodes.
+    it tests the compose cluster, unless you pass --nodes. A scenario with an \\[app] table also tests a service of your
+    own, in any language: see docs/guides/chaos-services.md.
     """
     with _exit_codes():
         require_node_support()
     from ottla.chaos.errors import ChaosError
-    from ottla.chaos.targets.compose import ComposeTarget
-    from ottla.chaos.targets.hooks import HookTarget, local_target
-    from ottla.chaos.targets.processes import ProcessTarget
     from ottla.cli.chaos.real_run import confirm_faults, run_and_report
+    from ottla.cli.chaos.targets import ClusterOptions, chosen_target
 
     with _exit_codes():
-        if sum(map(bool, (folder, compose, bootstrap, nodes))) > 1 or (hook and not bootstrap):
-            raise ChaosError("choose one cluster: --nodes, --dir, --compose, or --bootstrap with --hook")
         if find_spec("confluent_kafka") is None:
             raise ChaosError("the Kafka clients of a test need confluent-kafka: pip install 'ottla[chaos]'")
         chosen = _seeded(scenario, seed, minutes, nodes, max_downtime)
-        target: HookTarget | ComposeTarget
-        if bootstrap:
-            target = HookTarget(bootstrap, common.parse_assignments("--hook", hook or ()))
-        elif folder:
-            target = local_target(folder)
-        elif compose or (os.environ.get(IN_COMPOSE_VARIABLE) and not nodes):
-            target = ComposeTarget(compose)
-            # The container's files end with it.
-            if not (compose or os.environ.get(ENVIRONMENT_VARIABLE)) and (login := target.copy_login(Path(mkdtemp()))):
-                os.environ[ENVIRONMENT_VARIABLE] = str(login)
-        else:
-            # A cluster that this command starts has no security.
-            os.environ.pop(ENVIRONMENT_VARIABLE, None)
-            raise typer.Exit(run_and_report(chosen, ProcessTarget(chosen, out), out, json=json))
-        if (config := default_config()) is not None and config.credentials().uses_proxy:
-            raise ChaosError(f"a test must reach the nodes directly: remove {PROXY} from the client configuration")
-        confirm_faults(chosen, target, yes=yes)
-        raise typer.Exit(run_and_report(chosen, target, out, json=json))
+        options = ClusterOptions(nodes, folder, compose, bootstrap, common.parse_assignments("--hook", hook or ()))
+        with chosen_target(chosen, options, out) as (target, instances):
+            if instances is not None or target.target_type != "new":
+                confirm_faults(chosen, target, instances, yes=yes)
+            raise typer.Exit(run_and_report(chosen, target, instances, out, json=json))
 
 
 @app.command(epilog=EPILOG)

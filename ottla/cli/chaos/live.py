@@ -46,5 +46,7 @@ def _status(run: ChaosRun) -> Group:
             silent_s = now - progress.last[partition]
             silence = Text(f"{silent_s:.1f} s on partition {partition}", "red" if silent_s >= 1 else "")
         table.add_row(name, f"{len(progress.values):,}", str(progress.errors), silence)
+    if run.service is not None:
+        table.caption, table.caption_justify = run.service.progress(), "left"
     heading = Text(f"\n{run.phase}, {done:.0f} of {total:.0f} s{faults}")
     return Group(heading, table, ProgressBar(total, done, width=60))

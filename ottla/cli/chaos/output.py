@@ -1,8 +1,10 @@
 """Prints a verdict."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
-from ottla.chaos.checkers.verdict import EXIT_CODES, judge_history
+from ottla.chaos.checkers.services import ServiceOutcome
+from ottla.chaos.checkers.verdict import EXIT_CODES, Verdict, judge_history
 from ottla.chaos.history import History
 from ottla.chaos.report.files import PAGE, write_reports
 from ottla.cli import common
@@ -15,10 +17,21 @@ def judge_and_report(history: History, out: Path | None, *, json: bool) -> int:
         if out is not None:
             write_reports(out, history, verdict)
     lines = [f"{verdict.result.upper()}: {verdict.explanation}"]
-    if verdict.longest_gap is not None:
+    if verdict.service is not None:
+        lines += _service_lines(verdict, verdict.service)
+    elif verdict.longest_gap is not None:
         lines.append(f"Longest downtime: {verdict.longest_gap}.")
     lines += [f"Warning: {warning}" for warning in verdict.warnings]
     if out is not None:
         lines.append(f"Report: {out / PAGE}")
     common.report(json, verdict, *lines)
     return EXIT_CODES[verdict.result]
+
+
+def _service_lines(verdict: Verdict, service: ServiceOutcome) -> Iterator[str]:
+    firsts = list({anomaly.name: anomaly for anomaly in reversed(verdict.anomalies)}.values())[::-1]
+    for anomaly in firsts[1:]:
+        yield f"Also {anomaly.name}: {anomaly.text}."
+    if firsts and (causes := service.possible_causes.get(firsts[0].name)):
+        yield from ("Possible causes:", *(f"  - {cause}" for cause in causes))
+    yield service.figures()

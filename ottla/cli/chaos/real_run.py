@@ -6,10 +6,12 @@ import secrets
 import shlex
 import signal
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import typer
 
+from ottla.chaos.apps.inputs import RecordInput
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.plan import plan_faults
 from ottla.chaos.faults.support import check_supported
@@ -17,8 +19,8 @@ from ottla.chaos.history import History, RunAborted, encode_events
 from ottla.chaos.host import describe_host, observe_host
 from ottla.chaos.report.files import HISTORY, clear_reports
 from ottla.chaos.run import ChaosRun
-from ottla.chaos.scenario import ChaosScenario
-from ottla.chaos.targets.ports import ChaosTarget
+from ottla.chaos.scenario import APP_ROLE, AppWorkload, ChaosScenario
+from ottla.chaos.targets.ports import ChaosTarget, ServiceInstances
 from ottla.cli.chaos.live import show_progress
 from ottla.cli.chaos.output import judge_and_report
 from ottla.cli.terminal import echo
@@ -27,29 +29,54 @@ from ottla.common.concurrency import run_until_first_ends
 INTERRUPTED = 130
 
 
-def confirm_faults(scenario: ChaosScenario, target: ChaosTarget, *, yes: bool) -> None:
-    """Show the planned faults, and ask unless `yes`. Raises ChaosError if the user does not agree."""
+def confirm_faults(
+    scenario: ChaosScenario, target: ChaosTarget, instances: ServiceInstances | None, *, yes: bool
+) -> None:
+    """Show what the test will do, and ask unless `yes`. Raises ChaosError if the user does not agree."""
     plan_faults(scenario, scenario.seed or 0)  # An invalid scenario is refused before the question.
     check_supported(scenario, target)
-    lines = [
-        f"  {', '.join(rule.kinds)} on {', '.join(rule.roles)}: "
-        + ("until the failover" if rule.until_failover else f"for {rule.seconds:g} s")
-        for rule in scenario.faults
-    ]
+    lines = [f"Planned faults on {target.description}:"]
+    for rule in scenario.faults:
+        if nodes := [role for role in rule.roles if role != APP_ROLE]:
+            length = "until the failover" if rule.until_failover else f"for {rule.seconds:g} s"
+            lines.append(f"  {', '.join(rule.kinds)} on {', '.join(nodes)}: {length}")
+        if instances is not None and APP_ROLE in rule.roles:
+            lines.append(f"  {', '.join(rule.kinds)} on one of {', '.join(instances.names)}")
     if scenario.overlap:
         lines.append("Faults overlap, so all brokers may be down at once.")
-    echo("\n".join([f"Planned faults on {target.description}:", *lines]), err=True)
-    echo("The test uses its own topics and groups, but the faults affect every client of the cluster.", err=True)
+    if scenario.service is None:
+        lines.append("The test uses its own topics and groups, but the faults affect every client of the cluster.")
+    else:
+        lines += _effects_on_service(scenario.service)
+    echo("\n".join(lines), err=True)
     if not (yes or (sys.stdin.isatty() and typer.confirm("Inject these faults?", err=True))):
         raise ChaosError("no fault was injected: confirm at a terminal, or pass --yes")
 
 
-def run_and_report(scenario: ChaosScenario, target: ChaosTarget, out: Path, *, json: bool) -> int:
+def _effects_on_service(app: AppWorkload) -> Iterator[str]:
+    commands = [f"  {app.instances} instances: {app.command}"] if app.command else []
+    for purpose, table in (("input", app.input), ("results", app.results)):
+        if table is not None and table.command:
+            commands.append(f"  {purpose}{f', in {table.service}' if table.service else ''}: {table.command}")
+    if commands:
+        yield from ("Commands:", *commands)
+    if app.input is None:
+        yield (
+            f"The test sends {app.rate:g} records a second to {app.topics[0]}, and up to "
+            f"{2 * RecordInput.burst_max:,} more before each fault."
+        )
+    yield "ITS RECORDS STAY IN YOUR TOPICS AND CAUSE REAL EFFECTS, such as payments or mails."
+    yield "The faults affect every client of the cluster."
+
+
+def run_and_report(
+    scenario: ChaosScenario, target: ChaosTarget, instances: ServiceInstances | None, out: Path, *, json: bool
+) -> int:
     """Run a test, write its files to `out`, and return the exit code. Raises ChaosError, OSError."""
     # A full garbage collection of the imported modules would show as a gap of all clients.
     gc.freeze()
     try:
-        history, is_interrupted = asyncio.run(_run(scenario, target, out))
+        history, is_interrupted = asyncio.run(_run(scenario, target, instances, out))
     finally:
         gc.unfreeze()
     (out / HISTORY).write_bytes(encode_events(history.events))
@@ -57,8 +84,10 @@ def run_and_report(scenario: ChaosScenario, target: ChaosTarget, out: Path, *, j
     return INTERRUPTED if is_interrupted else code
 
 
-async def _run(scenario: ChaosScenario, target: ChaosTarget, out: Path) -> tuple[History, bool]:
-    run = ChaosRun(scenario, target, f"ottla-chaos-{secrets.token_hex(4)}")
+async def _run(
+    scenario: ChaosScenario, target: ChaosTarget, instances: ServiceInstances | None, out: Path
+) -> tuple[History, bool]:
+    run = ChaosRun(scenario, target, f"ottla-chaos-{secrets.token_hex(4)}", instances)
     clear_reports(out)
     echo(f"{scenario.name} on {target.description} for {scenario.seconds:g} s, seed {scenario.seed}", err=True)
     seed = [] if any(argument.startswith("--seed") for argument in sys.argv) else ["--seed", str(scenario.seed)]

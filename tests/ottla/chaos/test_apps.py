@@ -59,7 +59,7 @@ def test_an_app_does_not_run_on_a_cluster_of_others() -> None:
     async def prepare() -> None:
         ChaosRun(replace(load_scenario("handlers", seed=0), faults=()), HookTarget("host:1", {}), "topic")
 
-    with pytest.raises(ChaosError, match=r"\[app\] is not available on the cluster at host:1"):
+    with pytest.raises(ChaosError, match=r"\[app\] with a Python file is not available on the cluster at host:1"):
         simulate(prepare())
 
 

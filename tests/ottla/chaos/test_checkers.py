@@ -32,6 +32,7 @@ from ottla.chaos.history import (
 )
 from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees
 from tests.ottla.chaos.histories import GOOD, SENDS, final, poll, send
+from tests.support.bad_services import BAD_SERVICES
 from tests.support.bad_shares import BAD_SHARES
 from tests.support.bad_transactions import BAD_TRANSACTIONS
 
@@ -141,7 +142,8 @@ def test_an_anomaly_is_found_under_its_name(name: str, events: list[HistoryEvent
 
 
 def test_every_check_has_a_bad_history() -> None:
-    assert {name for name, _ in (*BAD, *BAD_TRANSACTIONS.values(), *BAD_SHARES.values())} == CHECKS.keys()
+    bad = (*BAD, *BAD_TRANSACTIONS.values(), *BAD_SHARES.values(), *BAD_SERVICES.values())
+    assert {name for name, _ in bad} == CHECKS.keys()
 
 
 @pytest.mark.parametrize("name", LEGAL)

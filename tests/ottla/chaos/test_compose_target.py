@@ -1,30 +1,56 @@
-"""Which containers of a compose project count as nodes."""
+"""Which containers of a compose project count as nodes, and at which addresses a test reaches them."""
 
 from typing import Any
 
 import pytest
 
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.targets.compose import ONE_OFF_LABEL, SERVICE_LABEL, _running_nodes
+from ottla.chaos.targets.compose import Listener, client_address, running_nodes
+from ottla.chaos.targets.compose_project import ONE_OFF_LABEL, SERVICE_LABEL, refuse_other_test, service_of
+
+SERVER = "ottla server --config /etc/ottla/node.toml"
+OUR_NODE = [Listener(9093, "KAFKA_HOST", "192.168.1.5", 19291), Listener(9092, "KAFKA", "node1", 9092)]
+FORMER_KAFKA = [Listener(9092, "KAFKA_HOST", "localhost", 9092), Listener(19092, "KAFKA_DOCKER", "broker", 19092)]
+STANDALONE = [Listener(9090, "GRPC", "127.0.0.1", 9090), Listener(9092, "KAFKA", "127.0.0.1", 9092)]
 
 
-def container(service: str, state: str = "running", *, is_one_off: bool = False) -> dict[str, Any]:
-    return {"Id": "abc", "State": state, "Labels": {SERVICE_LABEL: service, ONE_OFF_LABEL: str(is_one_off)}}
+def container(service: str, state: str = "running", command: str = SERVER, *, is_one_off: bool = False) -> Any:
+    labels = {SERVICE_LABEL: service, ONE_OFF_LABEL: str(is_one_off)}
+    return {"Id": "abc", "State": state, "Command": command, "Labels": labels}
 
 
-def test_other_containers_are_left_alone() -> None:
-    others = [container("certs", "exited"), container("node-exporter"), container("node3", is_one_off=True)]
-    assert list(_running_nodes("ottla", [container("node2"), container("node1"), *others])) == [1, 2]
+def test_nodes_have_any_name_and_other_containers_are_left_alone() -> None:
+    others = [
+        container("certs", "exited", "python -m ottla.local.compose_secrets"),
+        container("node7", command="ottla consume orders"),
+        container("node3", is_one_off=True),
+    ]
+    nodes = running_nodes([container("node2"), container("broker"), *others])
+    assert list(map(service_of, nodes)) == ["broker", "node2"]
+
+
+@pytest.mark.parametrize(("state", "command"), [("paused", "unpause"), ("exited", "start")])
+def test_a_cluster_that_is_not_ready_is_refused(state: str, command: str) -> None:
+    with pytest.raises(ChaosError, match=f"docker compose {command} node2"):
+        running_nodes([container("node1"), container("node2", state)])
+
+
+def test_a_second_test_is_refused() -> None:
+    with pytest.raises(ChaosError, match="docker stop abc"):
+        refuse_other_test([container("node1"), container("chaos", is_one_off=True)])
 
 
 @pytest.mark.parametrize(
-    ("other", "advice"),
+    ("listeners", "published", "address"),
     [
-        (container("node2", "paused"), "docker compose unpause node2"),
-        (container("node2", "exited"), "docker compose start node2"),
-        (container("chaos", is_one_off=True), "docker stop abc"),
+        (OUR_NODE, None, "node1:9092"),
+        (OUR_NODE, [{"PrivatePort": 9093, "PublicPort": 19291}], "192.168.1.5:19291"),
+        (OUR_NODE, [{"PrivatePort": 9092, "PublicPort": 9092}, {"PrivatePort": 9093}], ""),
+        (FORMER_KAFKA, None, "broker:19092"),
+        (FORMER_KAFKA, [{"PrivatePort": 9092, "PublicPort": 9092}], "localhost:9092"),
+        (STANDALONE, None, ""),
+        (STANDALONE, [{"PrivatePort": 9092, "PublicPort": 9092}], "127.0.0.1:9092"),
     ],
 )
-def test_a_cluster_that_is_not_ready_is_refused(other: dict[str, Any], advice: str) -> None:
-    with pytest.raises(ChaosError, match=advice):
-        _running_nodes("ottla", [container("node1"), other])
+def test_a_test_uses_a_listener_that_it_can_reach(listeners: list[Listener], published: Any, address: str) -> None:
+    assert client_address(listeners, "KAFKA", published) == address

@@ -16,6 +16,8 @@ from ottla.chaos.faults.support import check_supported, target_types
 from ottla.chaos.history import decode_history
 from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario import (
+    AppInput,
+    AppResults,
     AppWorkload,
     ChaosScenario,
     FaultRule,
@@ -147,6 +149,8 @@ def test_the_documentation_is_complete_and_its_examples_work() -> None:
         ChaosScenario,
         Workload,
         AppWorkload,
+        AppInput,
+        AppResults,
         TransactionWorkload,
         ShareWorkload,
         FaultRule,
@@ -156,7 +160,7 @@ def test_the_documentation_is_complete_and_its_examples_work() -> None:
         Feature,
     )
     keys = [key for each in tables for key in each.__struct_fields__]
-    assert [each for each in (*KINDS, *CHECKS, *keys) if not re.search(rf"[`\[\n]{each}[`\] ]", page)] == []
+    assert [each for each in (*KINDS, *CHECKS, *keys) if not re.search(rf"([`\[\n]|# ){each}[`\] ]", page)] == []
     blocks = dict(reversed(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL)))
     assert all(plan_faults(parse_scenario(text), 0) for text in re.findall(r"```toml\n(.*?)```", page, re.DOTALL))
     (example,) = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/guides/chaos.md").read_text("utf-8"), re.DOTALL)

@@ -1,46 +1,47 @@
-"""Sends records to an app, runs and restarts it, and collects its dead letters."""
+"""Runs and restarts an `ottla.App` inside the test, and collects its dead letters."""
 
 import asyncio
 import inspect
-import itertools
 import random
 import sys
 from contextlib import suppress
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
-from string import Template
 
 from ottla.app.app import App
-from ottla.chaos.apps.call_recorder import NUMBER_HEADER, HandlerCallRecorder, numbers_in
+from ottla.chaos.apps.call_recorder import HandlerCallRecorder, numbers_in
+from ottla.chaos.apps.inputs import RecordInput
 from ottla.chaos.apps.retry_invariant import RetryInvariant
+from ottla.chaos.apps.sdk import SdkAppProducer
 from ottla.chaos.clients.ports import POLL_S
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ERROR_MAX, AppFinished, AppRecordSent, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.scenario import AppWorkload
+from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget
 from ottla.chaos.targets.simulated import SimulatedTarget
-from ottla.client.batches import Delivery
 from ottla.client.consumer import Consumer
-from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
 from ottla.retries import topic_names
 
 MODULE = "ottla_chaos_app"
 
 
-class AppUnderTest:
+class PythonApp:
     """Runs one worker of the app from `start_app` until `finish_app`."""
 
-    def __init__(self, workload: AppWorkload, target: ChaosTarget, seed: int, recorder: HistoryRecorder) -> None:
+    def __init__(self, scenario: ChaosScenario, target: ChaosTarget, recorder: HistoryRecorder) -> None:
         """Load the app's file. Raises ChaosError."""
-        self._workload = workload
+        assert scenario.app is not None
+        self._workload = workload = scenario.app
+        self._timeout_s = scenario.guarantees.recovery_seconds
         self._target = target
         self._recorder = recorder
         self._file = AppFile(workload.file)
         self.watches = ("app-check",) if self._file.has_check else ()
-        self._calls = HandlerCallRecorder(recorder, workload.redeliver, random.Random(f"{seed} app"))
+        self._calls = HandlerCallRecorder(recorder, workload.redeliver, random.Random(f"{scenario.seed} app"))
         group = self._file.app.group
+        assert isinstance(workload.dead_letters, str)
         self._dead_letters = workload.dead_letters or topic_names.dead_letters(group)
         self.topics = (*workload.topics, topic_names.retry_log(group, workload.topics[0]), self._dead_letters)
         self._invariant = RetryInvariant(group, workload.topics[0], self._calls.handled)
@@ -59,24 +60,16 @@ class AppUnderTest:
         self._sending, self._working = tasks.create_task(self._send_records()), tasks.create_task(self._run_worker())
 
     async def _send_records(self) -> None:
-        workload = self._workload
-        async with Producer(self._target.grpc) as producer, asyncio.TaskGroup() as tasks:
-            for number in itertools.count():
-                if self._faults_ended.is_set():
-                    break
-                key, headers = f"key-{number % workload.keys}", [(NUMBER_HEADER, b"%d" % number)]
-                value = Template(workload.value).safe_substitute(n=number, key=key)
-                delivery = await producer.send(workload.topics[0], value.encode(), key=key.encode(), headers=headers)
-                tasks.create_task(self._record_ack(delivery, number, key))
-                await asyncio.sleep(1 / workload.rate)
+        async with Producer(self._target.grpc) as producer:
+            records = RecordInput(self._workload, SdkAppProducer(producer), 0, self._recorder, self._record_ack)
+            await records.send_until(self._faults_ended)
 
-    async def _record_ack(self, delivery: Delivery, number: int, key: str) -> None:
+    def _record_ack(self, sent: AppRecordSent) -> None:
         # A record without an acknowledgement is promised nothing.
-        with suppress(ClientError):
-            stored = await delivery
-            self._invariant.record_sent(number, stored.partition, stored.offset)
-            self._sent.add(number)
-            self._recorder.record(AppRecordSent(self._recorder.now(), number, key))
+        if sent.status == "ok":
+            self._invariant.record_sent(sent.number, sent.partition, sent.offset)
+            self._sent.add(sent.number)
+            self._recorder.record(sent)
 
     async def _run_worker(self) -> None:
         try:
@@ -90,8 +83,8 @@ class AppUnderTest:
             text = f"the app ended with {error!r:.{ERROR_MAX}}"
             self._recorder.record(ViolationObserved(self._recorder.now(), "crash", text))
 
-    async def finish_app(self, timeout_s: float) -> None:
-        """Wait until every record is finished, or none has been for `timeout_s`. Then stop the app and check it."""
+    async def finish_app(self) -> None:
+        """Wait until every record is finished, or none has been for a while. Then stop the app and check it."""
         self._faults_ended.set()
         await asyncio.wait([self._sending])
         if self._working.done():
@@ -99,13 +92,13 @@ class AppUnderTest:
         now, dead_letters = self._recorder.now, set[int]()
         async with Consumer(self._target.grpc, group_id="ottla-chaos-dead-letters") as consumer:
             await consumer.subscribe(self._dead_letters)
-            left, deadline = len(self._sent), now() + timeout_s
+            left, deadline = len(self._sent), now() + self._timeout_s
             while left and now() < deadline:
                 for record in await consumer.poll(POLL_S):
                     dead_letters.update(numbers_in(record.headers))
                 before, left = left, len(self._sent - self._calls.handled - dead_letters)
                 if left < before:
-                    deadline = now() + timeout_s
+                    deadline = now() + self._timeout_s
         self._finished.set()
         await asyncio.wait([self._working])
         self._recorder.record(AppFinished(now(), tuple(sorted(dead_letters))))

@@ -1,0 +1,115 @@
+"""Clients for the topics of a service that use librdkafka, for a cluster without gRPC."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any, TypeVar
+
+from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import TopicPartition as KafkaPartition
+
+from ottla.chaos.apps.ports import Acknowledgement
+from ottla.chaos.clients.kafka import LOOKUP_TIMEOUT_S, POLL_RECORDS_MAX, SETTINGS, KafkaWorkloadProducer
+from ottla.chaos.clients.ports import POLL_S, ClientSetup
+from ottla.chaos.faults.failover import CONSUMER_CONFIG
+from ottla.client.errors import ClientError
+from ottla.client.kafka.client import KafkaClient
+from ottla.client.records import ConsumerRecord, TopicPartition
+
+PRODUCER_SETTINGS = {"partitioner": "murmur2_random", "socket.timeout.ms": "5000"}
+DELIVERY_TIMEOUT_S = 300
+"""After a timeout, librdkafka may duplicate other records, which would look like a mistake of the service."""
+
+T = TypeVar("T")
+
+
+class KafkaAppProducer:
+    """Implements AppProducer."""
+
+    def __init__(self, producer: KafkaWorkloadProducer) -> None:
+        self._producer = producer
+
+    async def send_record(
+        self, topic: str, key: bytes, value: bytes, headers: Sequence[tuple[str, bytes]]
+    ) -> Acknowledgement:
+        return partial(self._producer.position_of, self._producer.queue(topic, value, key=key, headers=[*headers]))
+
+
+class KafkaAppReader:
+    """Implements AppReader."""
+
+    def __init__(self, bootstrap: str, group: str) -> None:
+        # The library requires a group. Without a subscription or a commit, it neither joins nor changes it.
+        settings = SETTINGS | CONSUMER_CONFIG | KafkaClient(bootstrap).librdkafka_settings()
+        settings |= {"group.id": group or "ottla-chaos", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        self._consumer = Consumer(settings | {"isolation.level": "read_committed"})
+        self._uncommitted = Consumer(settings | {"isolation.level": "read_uncommitted"})
+        self._threads = ThreadPoolExecutor(2, "ottla chaos results")
+        self._partitions: list[KafkaPartition] = []
+        self._positions: dict[TopicPartition, int] = {}
+
+    def close(self) -> None:
+        """Wait for running calls, and disconnect. It blocks."""
+        self._threads.shutdown()
+        self._consumer.close()
+        self._uncommitted.close()
+
+    async def high_watermarks(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
+        def look_up(partition: TopicPartition) -> int:
+            watermarks = self._uncommitted.get_watermark_offsets(KafkaPartition(*partition), LOOKUP_TIMEOUT_S)
+            if watermarks is None:
+                raise ClientError(f"the end of {partition} was not found within {LOOKUP_TIMEOUT_S} s")
+            return int(watermarks[1])
+
+        return await self._in_thread(lambda: {partition: look_up(partition) for partition in partitions})
+
+    def assign(self, offsets: dict[TopicPartition, int]) -> None:
+        self._partitions = [KafkaPartition(*partition, offset) for partition, offset in offsets.items()]
+        self._consumer.assign(self._partitions)
+
+    async def poll_records(self) -> list[ConsumerRecord]:
+        records, self._positions = await self._in_thread(self._poll_available)
+        return records
+
+    def _poll_available(self) -> tuple[list[ConsumerRecord], dict[TopicPartition, int]]:
+        records: list[ConsumerRecord] = []
+        while len(records) < POLL_RECORDS_MAX:
+            message: Any = self._consumer.poll(0 if records else POLL_S)
+            if message is None or (message.error() and records):
+                break
+            if message.error():
+                raise ClientError(message.error().str())
+            where, headers = (message.topic(), message.partition(), message.offset()), tuple(message.headers() or ())
+            records.append(ConsumerRecord(*where, message.timestamp()[1], message.key(), message.value(), headers))
+        positions = self._consumer.position(self._partitions)
+        return records, {TopicPartition(position.topic, position.partition): position.offset for position in positions}
+
+    def position(self, partition: TopicPartition) -> int:
+        return self._positions.get(partition, -1)
+
+    async def committed(self, partitions: Sequence[TopicPartition]) -> dict[int, int]:
+        asked = [KafkaPartition(*partition) for partition in partitions]
+        commits = await self._in_thread(lambda: self._uncommitted.committed(asked, LOOKUP_TIMEOUT_S))
+        return {commit.partition: commit.offset for commit in commits if commit.offset >= 0}
+
+    async def _in_thread(self, call: Callable[[], T]) -> T:
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._threads, call)
+        except KafkaException as error:
+            raise ClientError(str(error)) from error
+
+
+@asynccontextmanager
+async def kafka_clients(bootstrap: str, group: str) -> AsyncIterator[tuple[KafkaAppProducer, KafkaAppReader]]:
+    """Connect a producer and a reader."""
+    setup = ClientSetup(
+        "kafka", bootstrap, "", 0, producer_config=PRODUCER_SETTINGS, delivery_timeout_s=DELIVERY_TIMEOUT_S
+    )
+    producer, reader = KafkaWorkloadProducer(setup), KafkaAppReader(bootstrap, group)
+    await producer.connect()
+    try:
+        yield KafkaAppProducer(producer), reader
+    finally:
+        await asyncio.gather(producer.disconnect(), asyncio.to_thread(reader.close))

@@ -1,0 +1,338 @@
+"""Tests a service that runs outside the test, in any language. The test sees only its inputs and its results.
+
+A test has four phases. `checkers/ledger.py` defines the terms, and decides from the history what has happened.
+
+1. Warm-up: inputs flow until every partition has finished one. Otherwise the test ends without a fault.
+2. Faults: each waits until the service has caught up. Then bursts of inputs give it a backlog, so that the fault meets
+   records in flight, however fast the service is.
+3. Probes: inputs continue after the last fault, until every partition has finished one of them. What was delivered
+   again because of that fault has then been processed, too.
+4. Quiet period: the test notes the group's offsets, waits until no result has come for a while, and reads to the end.
+
+It must never happen that a slow result is called lost, or that an instance stays down, paused or cut off afterwards.
+"""
+
+import asyncio
+import random
+from collections import Counter
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
+
+from ottla.chaos.apps.commands import IdCommand
+from ottla.chaos.apps.inputs import CommandInput, RecordInput
+from ottla.chaos.apps.ports import AppProducer, AppReader
+from ottla.chaos.apps.results import FIRST_IDS, CommandResults, TopicResults
+from ottla.chaos.apps.sdk import sdk_clients
+from ottla.chaos.checkers.ledger import PROBES_MIN, Ledger
+from ottla.chaos.clients.workload import wait_while
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.injection import Injection
+from ottla.chaos.history import AppFinished, AppLogged, WarningRaised
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
+from ottla.client.errors import ClientError
+from ottla.client.records import TopicPartition
+from ottla.errors import ErrorCode
+from ottla.lab.nodes import Action
+
+FIRST_BURST = 20
+FIRST_RESULT_S = 2.0
+LOOK_EVERY_S = 0.02
+BACKLOG_S = 0.25
+"""Half of a burst must be left after this time, so that the rest outlasts the start of a fault."""
+SESSION_MARGIN_S = 3.0
+"""A pause exceeds the session timeout by this time, in which the group rebalances."""
+WATCH_EVERY_S = 1.0
+EARLY_ENDS_MAX = 3
+LAST_LINES = 5
+ACTIONS: dict[str, tuple[Action, Action]] = {
+    "kill": ("kill", "start"), "restart": ("stop", "start"), "pause": ("pause", "resume"),
+}  # fmt: skip
+
+
+class ServiceUnderTest:
+    """Implements TestedService. It runs from `start_app` until `finish_app`, and `close` must follow in any case."""
+
+    watches: tuple[str, ...] = ()
+
+    def __init__(
+        self,
+        scenario: ChaosScenario,
+        target: ChaosTarget,
+        instances: ServiceInstances,
+        run: str,
+        recorder: HistoryRecorder,
+    ) -> None:
+        """`run` is unique for each test, and decides its ids. The seed must not, because users repeat a seed."""
+        app = scenario.service
+        assert app is not None
+        assert app.results is not None
+        self._app, self._target, self.instances, self._recorder = app, target, instances, recorder
+        self._results = app.results
+        self._first_id = random.Random(run).choice(FIRST_IDS)
+        self._timeout_s = scenario.guarantees.recovery_seconds + app.session_timeout_seconds
+        dead_letters = app.dead_letters if isinstance(app.dead_letters, str) else app.dead_letters.topic
+        self._result_topics = [topic for topic in (app.results.topic, dead_letters) if topic]
+        self.topics = (*(() if app.input else app.topics), *self._result_topics)
+        self._partitions: dict[str, list[TopicPartition]] = {}
+        self._ledger, self._events_read = Ledger(app.results.per_input), 0
+        self._query = None
+        if app.results.command:
+            self._query = CommandResults(app.results, IdCommand("results", app.results.service, instances), recorder)
+        self._burst = FIRST_BURST
+        self._victims: list[str] = []
+        """The instances in the order of their next faults."""
+        self._has_fault = asyncio.Lock()
+        self._ends = Counter[str]()
+        """How often each instance has ended by itself."""
+        self._stop, self._is_ready, self._has_stalled = asyncio.Event(), False, False
+        self._running: asyncio.Task[None]
+        self._sending: asyncio.Task[None]
+        self._input: RecordInput | CommandInput
+        self._reader: AppReader
+        self._topic_results: TopicResults
+
+    @property
+    def ledger(self) -> Ledger:
+        """The inputs and results so far."""
+        events = self._recorder.events[self._events_read :]
+        self._events_read += len(events)
+        for event in events:
+            self._ledger.add(event)
+        return self._ledger
+
+    def progress(self) -> str:
+        """Return a line for the display."""
+        return f"service: {len(self.ledger.inputs):,} inputs, of which {len(self.ledger.waiting):,} wait for results"
+
+    async def start_app(self, tasks: asyncio.TaskGroup, partitions: int, replicas: int) -> None:
+        """Create missing topics, start the inputs, and wait until the service works. Raises OttlaError."""
+        for topic in self.topics:
+            await self._find_or_create(topic, partitions, replicas)
+        await self.instances.open(self._target)
+        connected = asyncio.Event()
+        self._running = tasks.create_task(self._run(connected))
+        await connected.wait()
+        if not await self._catch_up(PROBES_MIN):
+            raise ChaosError(
+                f"the service did not work within {self._timeout_s:g} s, before any fault: {await self._obstacle()}"
+            )
+        self._is_ready = True
+
+    async def _find_or_create(self, topic: str, partitions: int, replicas: int) -> None:
+        admin, node = self._target.admin, self._target.ids[0]
+        if not (count := len(await admin.layouts(node, topic))):
+            try:
+                await admin.create_topic(topic, partitions, replicas, {})
+                self._warn(
+                    f"The topic {topic} did not exist, so the test has created it, with {partitions} partitions."
+                )
+            except ClientError as error:
+                if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                    raise
+            deadline = self._recorder.now() + self._timeout_s
+            while not (count := len(await admin.layouts(node, topic))):
+                if self._recorder.now() > deadline:
+                    raise ChaosError(f"node {node} does not know the topic {topic}")
+                await asyncio.sleep(LOOK_EVERY_S)
+        self._partitions[topic] = [TopicPartition(topic, number) for number in range(count)]
+
+    def _connect(self) -> AbstractAsyncContextManager[tuple[AppProducer, AppReader]]:
+        if self._target.grpc:
+            return sdk_clients(self._target.grpc, self._app.group)
+        from ottla.chaos.apps.kafka import kafka_clients
+
+        return kafka_clients(self._target.kafka, self._app.group)
+
+    async def _run(self, connected: asyncio.Event) -> None:
+        app, recorder = self._app, self._recorder
+        async with self._connect() as (producer, self._reader), asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._restart_ended_instances())
+            self._topic_results = TopicResults(self._results, app.dead_letters, self._reader, recorder)
+            await self._topic_results.skip_old(
+                [where for topic in self._result_topics for where in self._partitions[topic]]
+            )
+            tasks.create_task(self._topic_results.follow())
+            if self._query is not None:
+                # Only instances that the test has just started can explain a failure, and only for a while.
+                await self._query.read_to_end(self._timeout_s if app.command else 0)
+                tasks.create_task(self._query.follow())
+            if app.input is None:
+                self._input = RecordInput(app, producer, self._first_id, recorder, recorder.record)
+            else:
+                self._input = CommandInput(
+                    app, IdCommand("input", app.input.service, self.instances), self._first_id, recorder
+                )
+            self._sending = tasks.create_task(self._input.send_until(self._stop))
+            connected.set()
+
+    async def _restart_ended_instances(self) -> None:
+        """Do what a supervisor would. A service may end on an error, and rely on that."""
+        while True:
+            await asyncio.sleep(WATCH_EVERY_S)
+            async with self._has_fault:
+                for instance in await self.instances.ended():
+                    self._ends[instance] += 1
+                    if self._ends[instance] >= EARLY_ENDS_MAX and not self._is_ready:
+                        raise ChaosError(
+                            f"{instance} ends by itself before any fault: {await self._last_lines(instance)}"
+                        )
+                    if self._ends[instance] == 1:
+                        self._warn(
+                            f"{instance} ended by itself at {self._recorder.now():.0f} s, and was started again."
+                        )
+                    await self.instances.perform("start", instance)
+
+    async def _obstacle(self) -> str:
+        """Return the most likely reason why the warm-up has not ended."""
+        ledger, query = self.ledger, self._query
+        failures = self._input.failure, self._topic_results.failure, query.command.failure if query else ""
+        if failure := next(filter(None, (*failures, self._topic_results.without_id)), ""):
+            return failure
+        if ledger.probes < PROBES_MIN:
+            return f"only {ledger.probes} inputs were accepted, and the test needs {PROBES_MIN}"
+        if ledger.results and ledger.results.keys().isdisjoint(ledger.inputs):
+            return (
+                f"its results have ids such as {min(ledger.results)!r}, but its inputs such as {min(ledger.inputs)!r}"
+            )
+        if ledger.results and not ledger.finished:
+            return f"no input has {self._results.per_input} results: correct `per_input`"
+        what = f"input of partition {min(ledger.partitions_behind(0))}" if ledger.finished else "input"
+        return f"no {what} has a result; {await self._last_lines(self.instances.names[0])}"
+
+    async def _last_lines(self, instance: str) -> str:
+        lines = [line.text[:LINE_MAX] for line in await self.instances.log_lines(instance)][-LAST_LINES:]
+        return (
+            "\n  ".join([f"the last lines of {instance} are", *lines]) if lines else f"{instance} has printed nothing"
+        )
+
+    async def _catch_up(self, probes: int) -> bool:
+        """Wait until so many inputs were accepted since the last fault, and each partition has finished one of them.
+
+        Returns False if the inputs, or a partition that is behind, have made no progress for the timeout.
+        """
+        began, since = self._recorder.now(), self.ledger.faults_ended_at
+
+        def deadline() -> float | None:
+            ledger = self.ledger
+            times = [max(began, ledger.progress_at.get(partition, 0)) for partition in ledger.partitions_behind(since)]
+            times += [began] * (ledger.probes < probes)
+            return min(times) + self._timeout_s if times else None
+
+        await wait_while(lambda: self._recorder.now() < (deadline() or 0), float("inf"), self._recorder)
+        return deadline() is None
+
+    async def wait_for_recovery(self) -> bool:
+        self._has_stalled = self._has_stalled or not await self._catch_up(1)
+        if self._has_stalled:
+            self._warn(f"The service had not recovered after {self._timeout_s:g} s, so no further fault was injected.")
+        return not self._has_stalled
+
+    async def build_backlog(self) -> None:
+        while True:
+            began = self._recorder.now()
+            await self._input.send_burst(self._burst)
+            # A backlog that the service has not fetched yet would prove nothing.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(FIRST_RESULT_S):
+                    while not self.ledger.has_finished_input_since(began):
+                        await self._look_again(LOOK_EVERY_S)
+            await self._look_again(BACKLOG_S)
+            if 2 * self._backlog(began) >= self._burst or self._burst >= self._input.burst_max:
+                return
+            self._burst *= 2
+
+    def _backlog(self, since: float) -> int:
+        return self._input.unanswered + sum(sent.start >= since for sent in self.ledger.waiting.values())
+
+    async def _look_again(self, after_s: float) -> None:
+        await asyncio.sleep(after_s)
+        if self._query is not None:
+            await self._query.refresh()
+
+    def next_instance(self, rng: random.Random) -> str:
+        # They take turns: the last one may still be starting, while the others do its work.
+        self._victims = self._victims or rng.sample(self.instances.names, len(self.instances.names))
+        self._victims.append(self._victims.pop(0))
+        return self._victims[-1]
+
+    async def apply_fault(self, kind: str, instance: str, injection: Injection) -> str:
+        in_flight = f"{self._backlog(self.ledger.faults_ended_at):,} inputs were in flight"
+        silence_s = max(injection.seconds, self._app.session_timeout_seconds + SESSION_MARGIN_S)
+        async with self._has_fault:
+            if kind == "isolate":
+                assert isinstance(self.instances, ContainerInstances)
+                try:
+                    is_cut = await self.instances.cut_off(instance, is_cut=True)
+                    await injection.hold(silence_s)
+                finally:
+                    await self.instances.cut_off(instance, is_cut=False)
+                return f"{in_flight}, and its connections to the nodes timed out" if is_cut else ""
+            begin, end = ACTIONS[kind]
+            # An instance that has ended by itself cannot get a fault.
+            if instance in await self.instances.ended():
+                await self.instances.perform("start", instance)
+            await self.instances.perform(begin, instance)
+            try:
+                await injection.hold(silence_s if kind == "pause" else injection.seconds)
+            finally:
+                await self.instances.perform(end, instance)
+            return in_flight
+
+    async def finish_app(self) -> None:
+        """Send the probes, wait for the last results, and record the end. Raises OttlaError."""
+        self._has_stalled = self._has_stalled or not await self._catch_up(PROBES_MIN)
+        self._stop.set()
+        await asyncio.wait([self._sending])
+        if self.ledger.probes < PROBES_MIN and not self.ledger.waiting:
+            raise ChaosError(f"after the last fault, {self._input.failure or 'too few inputs were accepted'}")
+        committed = await self._wait_for_quiet_period()
+        if self._app.group and not self._app.input and not committed:
+            self._warn(f"The group {self._app.group} has no offsets for {self._app.topics[0]}: check `group` in [app].")
+        if self._topic_results.without_id:
+            self._warn(f"Some results were ignored: {self._topic_results.without_id}.")
+        self._recorder.record(AppFinished(self._recorder.now(), committed=committed))
+        self._running.cancel()
+
+    async def _wait_for_quiet_period(self) -> dict[int, int]:
+        """Wait until no input waits, or none has finished for long enough. Returns the group's earlier offsets."""
+        recorder, app = self._recorder, self._app
+
+        def progress_at() -> float:
+            return max(self.ledger.progress_at.values(), default=0)
+
+        def is_open(since: float) -> bool:
+            return progress_at() <= since and bool(self.ledger.waiting or app.promise == "exactly-once")
+
+        while True:
+            since, committed = recorder.now(), {}
+            if app.group and not app.input:
+                committed = await self._reader.committed(self._partitions[app.topics[0]])
+            await wait_while(partial(is_open, since), app.quiet_s, recorder)
+            await self._topic_results.read_to_end(self._timeout_s)
+            if self._query is not None:
+                await self._query.read_to_end(self._timeout_s)
+            if progress_at() <= since:
+                are_passed = len(self.ledger.passed(committed)) == len(self.ledger.waiting)
+                if are_passed or self._has_stalled or recorder.now() > progress_at() + self._timeout_s:
+                    return committed
+
+    async def close(self) -> list[str]:
+        """Record the logs of the instances, and leave them as they were. Returns what could not be undone."""
+        for instance in self.instances.names:
+            try:
+                lines, now = await self.instances.log_lines(instance), self._recorder.now()
+            except ChaosError as error:
+                self._warn(f"The report lacks log lines: {error}.")
+                continue
+            for age_s, text in lines:
+                self._recorder.record(AppLogged(round(min(now, max(0, now - age_s)), 3), instance, text[:LINE_MAX]))
+        try:
+            await self.instances.close()
+        except ChaosError as error:
+            return [str(error)]
+        return []
+
+    def _warn(self, text: str) -> None:
+        self._recorder.record(WarningRaised(self._recorder.now(), text))

@@ -1,0 +1,290 @@
+"""Checks the promises of a service, of which the test sees only the inputs and the results."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from ottla.chaos.checkers.anomaly import Anomaly
+from ottla.chaos.checkers.downtime import AFTERMATH_S, Gap, Wait, find_gaps
+from ottla.chaos.checkers.host import host_delay_s, host_delayed_wait
+from ottla.chaos.checkers.ledger import Ledger
+from ottla.chaos.history import AppFinished, AppRecordSent, AppResultSeen, FaultInjected, History, HistoryEvent
+
+CAUSES = {
+    "unhandled": (
+        "The service commits or acknowledges a record before it has processed it, perhaps with auto-commit.",
+        "It does not wait for the acknowledgement of a send, or for another thread, before it commits.",
+        "It catches an error and goes on, or gives up after retries. Name a dead-letter topic in `dead_letters`.",
+    ),
+    "duplicate-effect": (
+        "The effect is not idempotent, but records are delivered again after a crash. Store each id with its effect.",
+        "The service sends its results outside the transaction that commits its offsets.",
+    ),
+    "effect-order": (
+        "Several threads or tasks process the records of one key.",
+        "A failed record goes to a retry topic, while later ones proceed.",
+        "The service's producer retries without idempotence.",
+    ),
+    "app-stalled": (
+        "The consumer has ended after an error, while its process keeps running.",
+        "A call without a timeout waits for a connection that the fault has broken.",
+        "The service retries one record forever, or needs longer than `recovery_seconds`.",
+    ),
+    "app-pause": (
+        "The group waits for the session timeout of a dead instance, which is 45 s by default.",
+        "A client waits for the request timeout of a paused node, or backs off for a long time.",
+    ),
+}
+"""The usual causes of each anomaly. The test cannot see which one applies."""
+PAST_TENSES = {"kill": "was killed", "pause": "was paused", "restart": "was restarted", "isolate": "was cut off"}
+LONGER_PAUSE_UNSEEN_S = 3.0
+"""If a command showed results later than this, it had failed or hung."""
+
+
+class ServiceOutcome(msgspec.Struct, frozen=True):
+    """What a service has done during a test."""
+
+    inputs: int
+    """The acknowledged inputs after the warm-up."""
+    repeated: int
+    """The inputs with more results than one input has, which at-least-once allows."""
+    dead_letters: int
+    in_flight: list[int]
+    """For each fault of the verdict, the number of inputs that it met without their results."""
+    pauses: list[Gap]
+    possible_causes: dict[str, tuple[str, ...]]
+    """For the name of each anomaly that was found."""
+
+    def figures(self) -> str:
+        """Return sentences about what is legal but worth knowing."""
+        text = f"Of {self.inputs:,} inputs, {sum(self.in_flight):,} were in flight at a fault"
+        text += f", {self.repeated:,} had repeated results and {self.dead_letters:,} became dead letters."
+        if (pause := max(self.pauses, key=lambda pause: pause.seconds, default=None)) is not None:
+            when = f"after {_what_happened(pause.fault)}" if pause.fault else "without a fault"
+            text += f" The longest pause was {pause.seconds:.1f} s, {when}."
+        return text
+
+
+class _Violation(NamedTuple):
+    """An input for which a promise was broken."""
+
+    sent: AppRecordSent
+    fault: FaultInjected | None
+    proof: tuple[HistoryEvent, ...]
+
+
+class ServiceChecker:
+    """Judges the history of a scenario whose `[app]` is a service."""
+
+    def __init__(self, history: History) -> None:
+        app = history.run.scenario.service
+        assert app is not None
+        assert app.results is not None
+        self._history, self._app, self._results = history, app, app.results
+        self._ledger = ledger = Ledger(app.results.per_input)
+        for event in history.events:
+            ledger.add(event)
+        self._acknowledged = [sent for sent in ledger.inputs.values() if sent.status == "ok"]
+        self._name = f"`{app.service}`" if app.service else "the service"
+        self._inputs = "requests" if app.input else f"records of `{app.topics[0]}`"
+        self._pauses = list(self._measure_pauses())
+
+    def anomalies(self) -> Iterator[Anomaly]:
+        """Return one anomaly for each name and fault, with the ids of all its inputs."""
+        for finished in self._history.of_type(AppFinished)[-1:]:
+            lost = {sent.id for sent in self._ledger.passed(finished.committed)}
+            waiting = sorted(self._ledger.waiting.values(), key=lambda sent: sent.start)
+            yield from self._by_fault("unhandled", (self._missing(sent) for sent in waiting if sent.id in lost))
+            if stalled := [sent for sent in waiting if sent.id not in lost]:
+                # All that follow the first one wait for the same reason.
+                fault, by_host = self._nearest_fault(stalled[0]), host_delayed_wait(self._history, finished.time)
+                violations = (self._missing(sent)._replace(fault=fault) for sent in stalled)
+                yield from self._by_fault("app-stalled", violations, host_explains=by_host)
+        if self._app.promise == "exactly-once":
+            yield from self._by_fault("duplicate-effect", self._repeated())
+        if self._app.promises_order:
+            yield from self._by_fault("effect-order", self._reordered())
+        yield from self._long_pauses()
+
+    def _missing(self, sent: AppRecordSent) -> _Violation:
+        return _Violation(sent, self._nearest_fault(sent), (sent, *self._ledger.results.get(sent.id, ())[-2:]))
+
+    def _repeated(self) -> Iterator[_Violation]:
+        for sent in self._ledger.inputs.values():
+            results = self._ledger.results.get(sent.id, ())
+            if extra := next((result for result in results if result.count > self._results.per_input), None):
+                yield _Violation(sent, self._fault_before(extra), (sent, *results[: self._results.per_input + 1]))
+
+    def _first_results_by_key(self) -> Iterable[list[tuple[AppRecordSent, AppResultSeen]]]:
+        by_key = defaultdict[str, list[tuple[AppRecordSent, AppResultSeen]]](list)
+        for sent in sorted(self._acknowledged, key=lambda sent: sent.offset):
+            if results := self._ledger.results.get(sent.id):
+                by_key[sent.key].append((sent, results[0]))
+        return by_key.values()
+
+    def _reordered(self) -> Iterator[_Violation]:
+        """Only first results count, because a redelivery repeats old records. Only a partition has an order."""
+        for pairs in self._first_results_by_key():
+            latest: dict[int, tuple[AppRecordSent, AppResultSeen]] = {}
+            for sent, result in pairs:
+                earlier, its_result = latest.get(result.partition, (sent, result))
+                if result.offset < its_result.offset:
+                    yield _Violation(sent, self._fault_before(its_result), (earlier, sent, result, its_result))
+                else:
+                    latest[result.partition] = sent, result
+
+    def _measure_pauses(self) -> Iterator[Gap]:
+        waits = defaultdict[int, list[Wait]](list)
+        for sent in self._ledger.inputs.values():
+            if sent.status != "ok":
+                waits[sent.partition].append(Wait(sent.time, sent.start, succeeded=False))
+            elif result := self._ledger.finished.get(sent.id):
+                waits[sent.partition].append(Wait(max(result.time, sent.start), sent.start, succeeded=True))
+        for partition, partition_waits in sorted(waits.items()):
+            yield from find_gaps(self._name, partition, sorted(partition_waits), self._history.faults)
+
+    def _certain_length(self, pause: Gap) -> float:
+        """Return how long a pause has lasted at least. Its last result may have been there before the test saw it."""
+        ends = [result.after for result in self._ledger.finished.values() if result.time == pause.end]
+        return min(ends, default=pause.end) - pause.start
+
+    def _pauses_above_limit(self) -> list[Gap]:
+        limit_s = self._app.longest_pause_seconds
+        return [pause for pause in self._pauses if limit_s is not None and pause.seconds > limit_s]
+
+    def _long_pauses(self) -> Iterator[Anomaly]:
+        limit_s = self._app.longest_pause_seconds or 0
+        for pause in self._pauses_above_limit():
+            if (seconds := self._certain_length(pause)) > limit_s:
+                what = "request" if pause.partition < 0 else f"record of partition {pause.partition}"
+                when = f"after {_what_happened(pause.fault)}" if pause.fault else f"from {pause.start:.1f} s"
+                text = f"{self._name} finished no {what} for {seconds:.1f} s {when}; the limit is {limit_s:g} s"
+                by_host = seconds - host_delay_s(self._history, pause.start, pause.end) <= limit_s
+                yield Anomaly("app-pause", pause.start, text, host_explains=by_host, fault=pause.fault)
+
+    def _nearest_fault(self, sent: AppRecordSent) -> FaultInjected | None:
+        def distance(fault: FaultInjected) -> float:
+            return max(fault.start - sent.time, sent.start - fault.time)
+
+        nearest = min(self._history.faults, key=distance, default=None)
+        return nearest if nearest is not None and distance(nearest) <= AFTERMATH_S else None
+
+    def _fault_before(self, result: AppResultSeen) -> FaultInjected | None:
+        return next((fault for fault in reversed(self._history.faults) if fault.start <= result.time), None)
+
+    def _by_fault(
+        self, name: str, violations: Iterable[_Violation], *, host_explains: bool = False
+    ) -> Iterator[Anomaly]:
+        by_fault = defaultdict[FaultInjected | None, list[_Violation]](list)
+        for violation in violations:
+            by_fault[violation.fault].append(violation)
+        for fault, group in by_fault.items():
+            first, ids = group[0], tuple(violation.sent.id for violation in group)
+            text = f"{len(ids):,} {self._inputs} {self._symptom(name)}, sent {_when(fault, [v.sent for v in group])}"
+            yield Anomaly(name, first.sent.start, text, first.proof, host_explains, ids, fault)
+
+    def _symptom(self, name: str) -> str:
+        topic, per_input = self._results.topic, self._results.per_input
+        if name == "unhandled" and per_input > 1:
+            return f"had fewer than {per_input} results"
+        if name == "unhandled":
+            return f"never reached `{topic}`" if topic else "never had their effect"
+        if name == "duplicate-effect" and per_input > 1:
+            return f"had more than {per_input} results"
+        if name == "duplicate-effect":
+            return f"reached `{topic}` more than once" if topic else "had their effect more than once"
+        if name == "effect-order":
+            return f"reached `{topic}` before an earlier one with the same key"
+        return f"still waited at the end, because {self._name} had stalled"
+
+    def summary(self, anomalies: Sequence[Anomaly]) -> str:
+        """Return two sentences about all anomalies with the name of the first: what has happened, and when."""
+        name = anomalies[0].name
+        similar = [anomaly for anomaly in anomalies if anomaly.name == name]
+        count, largest = sum(len(anomaly.ids) for anomaly in similar), max(similar, key=lambda other: len(other.ids))
+        inputs = [self._ledger.inputs[input_id] for input_id in largest.ids]
+        if name == "app-stalled" or count == 1:
+            which, inputs = "It was" if count == 1 else "The first was", inputs[:1]
+        else:
+            which = "All were" if len(similar) == 1 else f"{len(inputs):,} of them {'were' if inputs[1:] else 'was'}"
+        what = f"{count:,} of {len(self._acknowledged):,} {self._inputs} {self._symptom(name)}"
+        return f"{what}. {which} sent {_when(largest.fault, inputs)}."
+
+    def success(self) -> str:
+        """Return the beginning of a sentence about the promises that have held."""
+        app = self._app
+        promises = [app.promise.replace("-", " "), *["in the order of each key"] * app.promises_order]
+        if app.longest_pause_seconds is not None:
+            promises.append(f"without a pause above {app.longest_pause_seconds:g} s")
+        name = self._name.replace("the ", "The ", 1)
+        return f"{name} handled all {len(self._acknowledged):,} {self._inputs} {', '.join(promises)}"
+
+    def doubts(self) -> Iterator[str]:
+        """Return the reasons why the absence of anomalies proves nothing."""
+        if not self._history.of_type(AppFinished):
+            yield "The results of the service were not read at the end."
+        if not any(self._ledger.results.get(sent.id) for sent in self._acknowledged):
+            yield "No input of the service had a result."
+        if self._history.faults and not any(self._in_flight()):
+            yield "No fault met records in flight, because the service had finished them all: raise `rate` in [app]."
+        if self._app.promises_order:
+            yield from self._doubts_about_order()
+        for pause in self._pauses_above_limit():
+            if pause.seconds - self._certain_length(pause) > LONGER_PAUSE_UNSEEN_S:
+                yield f"The pause from {pause.start:.1f} s was not measured: the command for results failed or hung."
+
+    def _doubts_about_order(self) -> Iterator[str]:
+        by_key = list(self._first_results_by_key())
+        if all(len(pairs) < 2 for pairs in by_key):
+            yield "No key had two results, so their order was not checked: lower `keys` in [app]."
+        for pairs in [pairs for pairs in by_key if len({result.partition for _, result in pairs}) > 1][:1]:
+            yield (
+                f"The results of {pairs[0][0].key} are in several partitions of `{self._results.topic}`, which have no "
+                f"common order: give each result the key of its input, or remove `ordered`."
+            )
+
+    def _in_flight(self) -> list[int]:
+        """Count for each fault the inputs since the previous one that were certainly unfinished when it began."""
+        finished, counts, since = self._ledger.finished, [], 0.0
+
+        def is_open(sent: AppRecordSent, time: float) -> bool:
+            if sent.id in finished:
+                return finished[sent.id].after >= time
+            return sent.status == "ok" or sent.time >= time
+
+        for fault in self._history.faults:
+            inputs = self._ledger.inputs.values()
+            counts.append(sum(since <= sent.start <= fault.start and is_open(sent, fault.start) for sent in inputs))
+            since = fault.start
+        return counts
+
+    def outcome(self, anomalies: Sequence[Anomaly]) -> ServiceOutcome:
+        """Return the figures for the verdict."""
+        finished = self._ledger.finished
+        return ServiceOutcome(
+            inputs=len(self._acknowledged),
+            repeated=sum(1 for _ in self._repeated()),
+            dead_letters=sum(sent.id in finished and finished[sent.id].is_dead_letter for sent in self._acknowledged),
+            in_flight=self._in_flight(),
+            pauses=self._pauses,
+            possible_causes={anomaly.name: CAUSES[anomaly.name] for anomaly in anomalies if anomaly.name in CAUSES},
+        )
+
+
+def _what_happened(fault: FaultInjected) -> str:
+    if fault.kind not in PAST_TENSES or len(fault.nodes) > 1:
+        return f"the {fault}"
+    victim = f"`{fault.instance}`" if fault.instance else f"node {fault.nodes[0]}"
+    return f"{victim} {PAST_TENSES[fault.kind]} at {fault.start:.1f} s"
+
+
+def _when(fault: FaultInjected | None, inputs: Sequence[AppRecordSent]) -> str:
+    """Return when inputs were sent, such as "just before `billing` was killed at 21.4 s"."""
+    if fault is None:
+        return f"from {min(sent.start for sent in inputs):.1f} s on, unrelated to a fault"
+    before = [fault.start - sent.start for sent in inputs if sent.start <= fault.start]
+    if len(before) == len(inputs):
+        return f"{'just ' * (max(before) <= AFTERMATH_S)}before {_what_happened(fault)}"
+    return f"{'around the time when' if before else 'after'} {_what_happened(fault)}"

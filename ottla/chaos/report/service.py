@@ -1,0 +1,45 @@
+"""The parts of the report that explain an anomaly of a service: its ids, log lines and usual causes."""
+
+import re
+from xml.etree.ElementTree import Element
+
+from ottla.chaos.checkers.anomaly import Anomaly
+from ottla.chaos.checkers.verdict import Verdict
+from ottla.chaos.history import AppLogged, History
+from ottla.chaos.report.markup import add_element
+
+IDS_MAX = 200
+MENTIONS_MAX = 20
+LINES_AROUND = 8
+
+
+def add_possible_causes(parent: Element, verdict: Verdict, anomaly_name: str) -> None:
+    """Append the usual causes, if this is an anomaly of a service."""
+    if verdict.service is not None and (causes := verdict.service.possible_causes.get(anomaly_name)):
+        add_element(parent, "p", "The test cannot see the cause. These are the usual ones:", "faint")
+        items = add_element(parent, "ul")
+        for cause in causes:
+            add_element(items, "li", cause)
+
+
+def add_ids_and_log(parent: Element, history: History, anomaly: Anomaly) -> None:
+    """Append the ids, the log lines that mention them, and what each instance has printed around the fault."""
+    lines, ids = history.of_type(AppLogged), anomaly.ids[:IDS_MAX]
+    if ids:
+        more = f" and {len(anomaly.ids) - IDS_MAX:,} more (see verdict.json)" * (len(anomaly.ids) > IDS_MAX)
+        add_element(parent, "p", f"Ids: {', '.join(ids)}{more}")
+        pattern = re.compile(rf"\b({'|'.join(map(re.escape, ids))})\b")
+        mentions = [line for line in lines if pattern.search(line.text)][:MENTIONS_MAX]
+        _add_lines(parent, "Log lines with these ids:" if mentions else "No log line has one of these ids.", mentions)
+    time = anomaly.fault.start if anomaly.fault else anomaly.time
+    for instance in history.run.instances:
+        before = [line for line in lines if line.instance == instance and line.time < time][-LINES_AROUND:]
+        after = [line for line in lines if line.instance == instance and line.time >= time][:LINES_AROUND]
+        if before or after:
+            _add_lines(parent, f"The log of {instance} around {time:.1f} s:", before + after)
+
+
+def _add_lines(parent: Element, title: str, lines: list[AppLogged]) -> None:
+    add_element(parent, "p", title)
+    if lines:
+        add_element(parent, "pre", "\n".join(f"{line.time:8.3f} s  {line.instance}  {line.text}" for line in lines))

@@ -1,0 +1,151 @@
+"""The checker of services finds each broken promise in a hand-written history, and never guesses."""
+
+from pathlib import Path
+
+import pytest
+
+from ottla.chaos.apps.results import id_in, id_of_dead_letter
+from ottla.chaos.checkers.verdict import judge_history
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.plan import plan_faults
+from ottla.chaos.history import (
+    AppFinished,
+    AppLogged,
+    History,
+    HistoryEvent,
+    HostObserved,
+    decode_history,
+    encode_events,
+)
+from ottla.chaos.report.files import PAGE, write_reports
+from ottla.chaos.scenario import AppResults
+from ottla.chaos.scenario_files import parse_scenario, scenario_text
+from ottla.client.records import ConsumerRecord
+from tests.support.bad_services import BAD_SERVICES, PAYMENTS, PROBE, REQUESTS, history, result, sent
+
+LEGAL = {
+    "a redelivery": history(result(1, 5, 2), result(2, 5.1)),
+    "an old record again, after a newer one": history(result(2, 5), result(1, 5.1, 2), ordered=True),
+    "another key comes first": history(sent(3, key="key-1"), result(3, 5), result(2, 6), ordered=True),
+    "no order was promised": history(sent(3), result(3, 5), result(2, 6)),
+    "a dead letter": history(result(2, 5, is_dead_letter=True), dead_letters="orders.DLT", promise="exactly-once"),
+    "a request without an answer or an effect": history(result(2, 5), sent(3, status="info"), **REQUESTS),
+    "a result before its acknowledgement": history(result(2, 5), sent(6, time=7), result(6, 6.5)),
+    "a record of the warm-up": history(result(2, 5), sent(0), committed=3),
+    "results of others": history(result(2, 5), result(77, 5, 3), promise="exactly-once"),
+    "a command shows a result a second late": history(
+        result(2, 8.5, after=7.5), results=PAYMENTS, longest_pause_seconds=6
+    ),
+}
+INCONCLUSIVE = {
+    "No fault met records in flight": history(result(2, 2.1)),
+    "No fault met records in flight, because": history(result(2, 3, after=2.2), results=PAYMENTS),
+    "not read at the end": [event for event in history(*PROBE) if not isinstance(event, AppFinished)],
+    "several partitions": history(result(2, 5, partition=1), ordered=True),
+    "No key had two results": history(result(2, 5, is_dead_letter=True), ordered=True),
+    "was not measured": history(result(2, 20, after=3), results=PAYMENTS, longest_pause_seconds=6),
+    "overloaded": history(HostObserved(80, 30, 1)),
+}
+SERVICE = """
+faults = [{ kinds = ["kill"], roles = ["app"] }]
+[app]
+service = "billing"
+value = "$id"
+results = { topic = "invoices", key = true }
+"""
+TOPIC = 'topic = "invoices", key = true'
+
+
+@pytest.mark.parametrize("case", BAD_SERVICES)
+def test_an_anomaly_is_found_under_its_name(case: str) -> None:
+    name, events = BAD_SERVICES[case]
+    verdict = judge_history(decode_history(encode_events(events).splitlines()))
+    assert (verdict.result, {anomaly.name for anomaly in verdict.anomalies}) == ("fail", {name})
+
+
+@pytest.mark.parametrize("case", LEGAL)
+def test_a_legal_history_passes(case: str) -> None:
+    verdict = judge_history(History(LEGAL[case]))
+    assert verdict.result == "pass", verdict.explanation
+
+
+@pytest.mark.parametrize("reason", INCONCLUSIVE)
+def test_a_history_that_proves_nothing_is_inconclusive(reason: str) -> None:
+    verdict = judge_history(History(INCONCLUSIVE[reason]))
+    assert verdict.result == "inconclusive"
+    assert reason in verdict.explanation
+
+
+def test_the_verdict_and_the_report_say_what_was_lost_and_when(tmp_path: Path) -> None:
+    log: list[HistoryEvent] = [AppLogged(2.1, "billing-1", "got <order> 2"), AppLogged(9, "billing-2", "rebalanced")]
+    events = History(history(sent(2, id="x"), *PROBE, *log))
+    verdict = judge_history(events)
+    assert verdict.explanation == (
+        "2 of 4 records of `orders` never reached `invoices`. "
+        "All were sent just before `billing-1` was killed at 2.5 s."
+    )
+    assert (verdict.checks["unhandled"], verdict.checks["duplicate-effect"]) == (2, None)
+    write_reports(tmp_path, events, verdict)
+    page = (tmp_path / PAGE).read_text(encoding="utf-8")
+    for text in ("Ids: 2, x", "got &lt;order&gt; 2", "rebalanced", "before it has processed it", ">billing-2</text>"):
+        assert text in page
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        (TOPIC, 'topic = "invoices"', "say where the id is"),
+        (TOPIC, 'topic = "orders", key = true', "would count as results"),
+        (TOPIC, 'topic = "invoices", regex = "("', "not a regular expression"),
+        (f"{TOPIC} }}", 'command = "psql" }\nordered = true', "`ordered` can be checked only"),
+        (f"{TOPIC} }}", 'command = "psql" }\nlongest_pause_seconds = 1', "cannot show pauses"),
+        (f"results = {{ {TOPIC} }}", "", "needs `results`"),
+        ('value = "$id"', 'value = "$n"', "each record needs its id"),
+        ('value = "$id"', 'key = "$id"\nordered = true', "no two records have the same key"),
+        ('value = "$id"', 'input = { command = "curl" }\nordered = true', "`ordered` can be checked only"),
+        ("[app]", '[app]\ninput = { command = "curl" }', "`value` describes the test's own records"),
+        ("[app]", "[app]\ninstances = 3", "`instances` applies only to `command`"),
+        ("[app]", "[app]\nredeliver = 0.2", "`redeliver` applies only to `file`"),
+        ('service = "billing"', 'file = "billing.py"', "`results` needs a `service`"),
+        ('["kill"]', '["slow-disk"]', "not a fault of a service"),
+        ('{ kinds = ["kill"], roles = ["app"] }', "", "a service needs"),
+    ],
+)
+def test_a_scenario_that_could_not_show_its_promise_is_refused(old: str, new: str, message: str) -> None:
+    with pytest.raises(ChaosError, match=message):
+        plan_faults(parse_scenario(SERVICE.replace(old, new)), 0)
+
+
+def test_a_scenario_with_a_service_is_printed_as_it_is_read() -> None:
+    scenario = parse_scenario(SERVICE + 'headers = { type = "order" }\ndead_letters = { topic = "d", header = "id" }')
+    assert parse_scenario(scenario_text(scenario)) == scenario
+
+
+def test_the_faults_of_the_service_come_first() -> None:
+    scenario = parse_scenario(SERVICE.replace('["app"]', '["leader", "app", "controller"]'))
+    assert {plan_faults(scenario, seed)[0].role for seed in range(20)} == {"app"}
+
+
+@pytest.mark.parametrize(
+    ("place", "value", "expected"),
+    [
+        (AppResults("t", key=True), b"", "k"),
+        (AppResults("t", header="id"), b"", "h"),
+        (AppResults("t", header="other"), b"", ""),
+        (AppResults("t", pointer="/a/0/b~1c"), b'{"a": [{"b/c": 7}]}', "7"),
+        (AppResults("t", pointer="/a"), b'{"a": {}}', ""),
+        (AppResults("t", pointer="/a"), b"\xff", ""),
+        (AppResults("t", pointer="/a"), b"[" * 100_000, ""),
+        (AppResults("t", regex=r"order (\d+)"), b"invoice 1 for order 23", "23"),
+        (AppResults("t", regex=r"\d+"), b"order 23", "23"),
+        (AppResults("t", regex=r"\d+"), None, ""),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_an_id_is_found_where_the_scenario_says(place: AppResults, value: bytes | None, expected: str) -> None:
+    assert id_in(ConsumerRecord("t", 0, 0, 0, b"k", value, (("id", b"h"),)), place) == expected
+
+
+def test_a_dead_letter_without_the_header_is_recognized_by_its_value() -> None:
+    value = b'{"at": 1798761600000, "original": {"id": 1234567890}}'
+    assert id_of_dead_letter(ConsumerRecord("t", 0, 0, 0, None, value, ())) == "1234567890"

@@ -1,0 +1,194 @@
+"""Whole tests of a service in virtual time: a simulated cluster, and instances that are tasks with classic mistakes."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Literal
+
+import pytest
+
+from ottla.chaos.checkers.verdict import Verdict, judge_history
+from ottla.chaos.history import History
+from ottla.chaos.run import ChaosRun
+from ottla.chaos.scenario_files import parse_scenario
+from ottla.chaos.targets.ports import ChaosTarget, LogLine
+from ottla.chaos.targets.shell import ShellResult
+from ottla.chaos.targets.simulated import SimulatedTarget
+from ottla.client.consumer import Consumer
+from ottla.client.errors import ClientError, UndeliveredError
+from ottla.client.producer import Producer
+from ottla.client.records import ConsumerRecord
+from ottla.lab.loop import simulate
+from ottla.lab.nodes import Action
+
+pytestmark = pytest.mark.level("ci")
+
+Mistake = Literal["", "commits first", "reorders", "hangs", "does nothing"]
+SCENARIO = """
+seconds = 12
+workload = { rate = 1, producers = ["grpc"], consumers = [], groups = [] }
+guarantees = { recovery_seconds = 20 }
+faults = [{ kinds = ["kill"], roles = ["app", "leader"] }]
+
+[app]
+command = "billing"
+instances = 1
+session_timeout_seconds = 1
+quiet_seconds = 3
+"""
+RECORDS, REQUESTS = 'value = "$id"\n', 'input = { command = "order $id" }\n'
+TO_TOPIC, TO_DATABASE = 'results = { topic = "invoices", regex = ".+" }\n', 'results = { command = "select" }\n'
+
+
+class Billing:
+    """Implements ServiceInstances. It copies each order to `invoices` and to a list."""
+
+    names: tuple[str, ...] = ("instance-1",)
+
+    def __init__(self, mistake: Mistake = "", work_s: float = 0.05) -> None:
+        self._mistake, self._work_s, self._starts = mistake, work_s, 0
+        self.task: asyncio.Task[None] | None = None
+        self.payments = [b"old"]
+        self.is_database_up: Callable[[], bool] = lambda: True
+
+    async def open(self, target: ChaosTarget) -> None:
+        self._bootstrap = target.grpc
+        self._orders = await Producer(target.grpc).start()
+        for topic in ("orders", "invoices"):
+            with suppress(ClientError):
+                await target.admin.create_topic(topic, 3, 3, {})
+        await self.perform("start", "")
+
+    async def close(self) -> None:
+        await self.perform("kill", "")
+        await self._orders.stop()
+
+    async def perform(self, action: Action, _instance: str) -> None:
+        if action == "start":
+            self._starts += 1
+            self.task = asyncio.get_running_loop().create_task(self._work())
+        elif self.task is not None:
+            self.task.cancel()
+            await asyncio.wait([self.task])
+            self.task = None
+
+    async def _work(self) -> None:
+        if self._mistake == "does nothing" or (self._mistake == "hangs" and self._starts > 1):
+            await asyncio.Event().wait()
+        consumer = await Consumer(self._bootstrap, group_id="billing", enable_auto_commit=False).start()
+        producer = await Producer(self._bootstrap).start()
+        try:
+            consumer.assign(await consumer.partitions_of("orders"))
+            while True:
+                records = await consumer.poll()
+                if self._mistake == "commits first":
+                    await consumer.commit()
+                for record in reversed(records) if self._mistake == "reorders" else records:
+                    await self._handle(record, producer)
+                await producer.flush()
+                await consumer.commit()
+        finally:
+            await consumer.stop(commit=False)
+            with suppress(TimeoutError, UndeliveredError):
+                async with asyncio.timeout(0):
+                    await producer.stop()
+
+    async def _handle(self, record: ConsumerRecord, producer: Producer) -> None:
+        await asyncio.sleep(self._work_s)
+        self.payments.append(record.value or b"")
+        await producer.send("invoices", record.value, key=record.key)
+
+    async def ended(self) -> list[str]:
+        return []
+
+    async def log_lines(self, _instance: str) -> list[LogLine]:
+        return [LogLine(1, "waiting for the database")]
+
+    async def run_command(self, command: str, _service: str, _timeout_s: float) -> ShellResult:
+        if command == "select":
+            return (
+                ShellResult(0, b"\n".join(self.payments), b"")
+                if self.is_database_up()
+                else ShellResult(2, b"", b"down")
+            )
+        if self.task is None:
+            return ShellResult(7, b"", b"connection refused")
+        order = command.split()[1].encode()
+        await self._orders.send_and_wait("orders", order, key=order)
+        return ShellResult(0, order, b"")
+
+
+@pytest.fixture(autouse=True)
+def services_in_the_simulator(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ottla.chaos.run.check_supported", lambda *_: None)
+
+
+def verdict_on(billing: Billing, keys: str, interrupt_at_s: float | None = None) -> Verdict:
+    async def run() -> History:
+        scenario = parse_scenario(SCENARIO + keys, seed=1)
+        test = ChaosRun(scenario, SimulatedTarget(scenario, 1), "chaos", billing)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(interrupt_at_s):
+                await test.execute({})
+        return History(test.recorder.events)
+
+    verdict = judge_history(simulate(run()))
+    assert billing.task is None
+    return verdict
+
+
+@pytest.mark.parametrize("keys", [RECORDS + TO_TOPIC + 'ordered = true\ngroup = "billing"', REQUESTS + TO_DATABASE])
+def test_a_correct_service_passes(keys: str) -> None:
+    verdict = verdict_on(Billing(), keys)
+    assert verdict.result == "pass", verdict.explanation
+    assert {fault.role for fault in verdict.faults} >= {"app"}
+    assert verdict.service is not None
+    assert verdict.service.repeated
+
+
+@pytest.mark.parametrize(
+    ("mistake", "keys", "anomaly"),
+    [
+        ("commits first", RECORDS + TO_TOPIC + 'group = "billing"', "unhandled"),
+        ("commits first", RECORDS + TO_DATABASE, "unhandled"),
+        ("commits first", REQUESTS + TO_TOPIC, "unhandled"),
+        ("", RECORDS + TO_DATABASE + 'promise = "exactly-once"', "duplicate-effect"),
+        ("reorders", RECORDS + TO_TOPIC + "ordered = true", "effect-order"),
+        ("hangs", RECORDS + TO_TOPIC + 'group = "billing"', "app-stalled"),
+        ("", RECORDS + TO_TOPIC + "longest_pause_seconds = 1.5", "app-pause"),
+    ],
+)
+def test_a_mistake_is_found(mistake: Mistake, keys: str, anomaly: str) -> None:
+    verdict = verdict_on(Billing(mistake), keys)
+    assert (verdict.result, {anomaly.name for anomaly in verdict.anomalies}) == ("fail", {anomaly}), verdict.explanation
+
+
+def test_bursts_grow_until_a_fast_service_has_a_backlog() -> None:
+    verdict = verdict_on(Billing("commits first", work_s=0.001), RECORDS + TO_TOPIC)
+    assert "never reached `invoices`" in verdict.explanation
+
+
+@pytest.mark.parametrize(
+    ("mistake", "keys", "reason"),
+    [
+        ("does nothing", RECORDS + TO_TOPIC, "waiting for the database"),
+        ("", RECORDS + TO_TOPIC.replace('regex = ".+"', 'header = "id"'), "a record of invoices has no id"),
+        ("", RECORDS + TO_TOPIC.replace('regex = ".+"', "key = true"), "its results have ids such as 'key-0'"),
+    ],
+)
+def test_a_service_without_results_gets_no_fault(mistake: Mistake, keys: str, reason: str) -> None:
+    verdict = verdict_on(Billing(mistake), keys)
+    assert (verdict.result, verdict.faults) == ("inconclusive", [])
+    assert reason in verdict.explanation
+
+
+def test_missing_results_are_not_lost_if_their_command_fails() -> None:
+    billing = Billing()
+    billing.is_database_up = lambda: len(billing.payments) < 50
+    verdict = verdict_on(billing, RECORDS + TO_DATABASE + 'group = "billing"')
+    assert verdict.result == "inconclusive"
+    assert "the command for results ended with code 2: down" in verdict.explanation
+
+
+def test_an_interrupted_test_stops_its_instances_and_does_not_pass() -> None:
+    assert verdict_on(Billing("commits first"), RECORDS + TO_TOPIC, interrupt_at_s=12).result == "inconclusive"
