@@ -68,6 +68,15 @@ async def test_a_follower_relies_only_on_a_high_watermark_that_covers_the_earlie
     await asyncio.wait([running])
 
 
+async def test_a_log_with_an_unknown_superseding_end_counts_as_a_partial_copy_after_an_unclean_election() -> None:
+    harness = await Harness.opened(disk())
+    partition = upgraded(await harness.have(BEFORE))
+    harness.manager.follow(T0, msgspec.structs.replace(led_by(-1, 2), unclean_epoch=2))
+    assert partition.may_have_lost_superseding_records
+    harness.manager.lead(T0, msgspec.structs.replace(led_by(1, 3, isr=(1,)), unclean_epoch=3), 1)
+    assert partition.log.purged_offset == partition.log.log_end_offset == 4, "every other replica must copy it"
+
+
 @pytest.mark.parametrize("has_checkpoint", [True, False])
 @pytest.mark.parametrize("has_gap", [True, False])
 async def test_a_start_finds_the_gaps_that_0_1_0_has_copied(has_gap: bool, has_checkpoint: bool) -> None:
