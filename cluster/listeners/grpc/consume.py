@@ -331,7 +331,11 @@ class _ConsumeSession:
         """Return the next response, or None if there is nothing to send."""
         consumer = self._consumer
         response = pb.ConsumeResponse()
-        while records := consumer.take_records(min(self._max_bytes, MAX_BYTES_PER_RESPONSE), MAX_RECORDS_PER_RESPONSE):
+        max_bytes, has_loss = min(self._max_bytes, MAX_BYTES_PER_RESPONSE), consumer.partitions.lost.error() is not None
+        if has_loss:
+            # The error ends the stream once no record is in flight.
+            consumer.records.return_held_record()
+        while not has_loss and (records := consumer.take_records(max_bytes, MAX_RECORDS_PER_RESPONSE)):
             for record in records:
                 put(response.records.add(), record, text=self._text)
             if len(records) > 1 or response.ByteSize() <= self._max_bytes:

@@ -57,7 +57,7 @@ class AssignedPartitions:
         self.workers = self._workers.values()
         self._stopping: set[MemberPartition] = set()
         self._refusals: dict[PartitionWorker, Refusal] = {}
-        self._lost = LostRecords(node.metadata_view, consumer_changed)
+        self.lost = LostRecords(node.metadata_view, consumer_changed)
         self._tasks: asyncio.TaskGroup
         self._logs: NodeLogs
         self._dead_letters: GroupDeadLetterTopic
@@ -67,7 +67,7 @@ class AssignedPartitions:
     def open(self, tasks: asyncio.TaskGroup) -> None:
         """Run the workers in these tasks."""
         self._tasks = tasks
-        self._logs = NodeLogs(self._node, self._lost)
+        self._logs = NodeLogs(self._node, self.lost)
         self._dead_letters = GroupDeadLetterTopic(self._logs, self._options.subscription.group, self._node.side_topics)
 
     def cancel_workers(self) -> None:
@@ -98,7 +98,7 @@ class AssignedPartitions:
     def refusal(self) -> OttlaError | None:
         """Return an error for the client if a partition cannot be read, and waiting does not help."""
         errors = (refusal.to_error() for worker, refusal in self._refusals.items() if not worker.is_ready)
-        return next(errors, None) or self._lost.error()
+        return next(errors, None) or self.lost.error()
 
     # Called by the group member.
 

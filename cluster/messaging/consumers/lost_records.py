@@ -44,7 +44,8 @@ class LostRecords:
                 await asyncio.sleep(CHECK_S)
                 waited_s += CHECK_S
         finally:
-            self._reasons.pop(read, None)
+            if self._reasons.pop(read, None):
+                self._consumer_changed.set()
 
 
 def confirmed_loss(image: MetadataImage, topic: str, partition: int, offset: int) -> Loss | None:

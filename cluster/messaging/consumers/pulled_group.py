@@ -8,6 +8,7 @@ from heapq import heapify, heappop, heappush
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
+from ottla.cluster.messaging.consumers.lost_records import REPORT_AFTER_S
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
 from ottla.errors import ErrorCode, OttlaError
 
@@ -51,7 +52,7 @@ class PulledGroup:
         self._pending_acks: dict[str, asyncio.Future[bool]] = {}
         self._may_have_records = asyncio.Event()
         self.closed = asyncio.Event()
-        self._used_s = asyncio.get_running_loop().time()
+        self._used_s = self._next_loss_error_s = asyncio.get_running_loop().time()
 
     @property
     def is_over(self) -> bool:
@@ -72,8 +73,12 @@ class PulledGroup:
         self.return_unprocessed(pull_id)
         if self._waiting >= WAITING_MAX:
             raise TooManyPullsError(f"{self._waiting} pulls of this group are already waiting: try again later")
-        self._waiting += 1
         loop = asyncio.get_running_loop()
+        if (loss := self._consumer.partitions.lost.error()) is not None and loop.time() >= self._next_loss_error_s:
+            # The other partitions may always have records.
+            self._next_loss_error_s = loop.time() + REPORT_AFTER_S
+            raise loss
+        self._waiting += 1
         timeout = self._timeouts[pull_id] = asyncio.timeout(wait_s)
         try:
             async with timeout, self._lock:

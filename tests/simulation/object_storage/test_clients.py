@@ -150,6 +150,41 @@ async def test_grpc_consumers_name_a_loss_and_skip_nothing(method: str) -> None:
         assert received[0] == list(range(40))
 
 
+@pytest.mark.parametrize("method", ["Pull", "Consume"])
+async def test_a_grpc_consumer_that_is_never_idle_names_a_loss(method: str) -> None:
+    async with connected() as (cluster, admin):
+        await cluster.create(TIERED, partitions=2)
+        await cluster.fill(range(40))
+        await cluster.until_remote(20)
+        cluster.lose_object(0)
+        await cluster.write("first", key="first", number=1)
+
+        async def consume(stub: Any, _: float) -> str:
+            try:
+                if method == "Consume":
+                    stream, subscription = stub.Consume(), messaging_pb2.Subscription(group="g", topics=[TOPIC])
+                    await stream.write(messaging_pb2.ConsumeRequest(subscribe=subscription))
+                pull = messaging_pb2.PullRequest(group="g", topics=[TOPIC], max_wait_ms=20_000)
+                while True:
+                    reply = await (stream.read() if method == "Consume" else stub.Pull(pull))
+                    if acks := [record.ack_id for record in reply.records]:
+                        # The next record arrives before this one is acknowledged.
+                        await cluster.write("next", key=acks[0], number=1)
+                        await asyncio.sleep(0.2)
+                        if method == "Consume":
+                            await stream.write(messaging_pb2.ConsumeRequest(ack=acks))
+                        else:
+                            await stub.Acknowledge(messaging_pb2.AcknowledgeRequest(group="g", ack=acks))
+            except grpc.aio.AioRpcError as error:
+                return f"{error.code().name}: {error.details()}"
+
+        for _ in range(2):
+            end_offset = cluster.replica(number=1).high_watermark
+            async with asyncio.timeout(20):
+                assert (await admin._view.ask_messaging(consume)).startswith("DATA_LOSS: the offsets 0 to")
+            assert cluster.replica(number=1).high_watermark > end_offset + 5, "the other partition goes on"
+
+
 async def test_the_log_names_a_loss_at_which_a_kafka_client_waits() -> None:
     async with with_remote_records() as (cluster, _):
         cluster.lose_object(0)
