@@ -2,13 +2,14 @@
 
 clusters/CLUSTER
 restore-points/CLUSTER/SEQUENCE-TIME-TOPICS-PARTITIONS-BYTES-INCOMPLETE_PARTITIONS-DIGEST
-restore-points/CLUSTER/lost/FOLDER_OF_A_CHAIN/START_OFFSET-END_OFFSET-SEQUENCE
+restore-points/CLUSTER/lost/FOLDER_OF_A_CHAIN/START_OFFSET-END_OFFSET-SEQUENCE[-OTHER_STORE]
 logs/CLUSTER/TOPIC_ID/PARTITION/RANDOM/BASE_OFFSET-END_OFFSET-LEADER_EPOCH-MANIFEST_BYTES-BYTES-PREVIOUS_DIGEST-DIGEST
 
 RANDOM begins with `tail-` for records that only restore points use.
 """
 
 import re
+from hashlib import blake2b
 from typing import NamedTuple, Self
 from uuid import UUID
 
@@ -28,6 +29,11 @@ def cluster_key(cluster_id: str) -> str:
 def lost_folder(cluster_id: str) -> str:
     """Return the folder of a cluster's notes of losses. A listing of its restore points includes them."""
     return f"{RESTORE_POINTS}/{cluster_id}/lost"
+
+
+def store_digest(url: str) -> str:
+    """Return the name by which a note refers to a store."""
+    return blake2b(url.encode(), digest_size=8).hexdigest()
 
 
 def logs_folder(cluster_id: str) -> str:
@@ -64,31 +70,42 @@ class ObjectName(NamedTuple):
 
 
 class LostOffsets(NamedTuple):
-    """A note that the objects in a chain's folder with the offsets [start_offset, end_offset) were found lost."""
+    """A note that the objects in a chain's folder with the offsets [start_offset, end_offset) were found lost.
+
+    If the object of a restore point is damaged, its key takes the place of the folder.
+    """
 
     cluster_id: str
     folder: str
     start_offset: int
     end_offset: int
     sequence: int
-    """The restore points that need them are consecutive. They include this one, or else one of the next two."""
+    """Some consecutive restore points need them, among them this one or one of the next two."""
+    store: str
+    """The `store_digest` of the store that has lost them."""
 
     @property
     def offsets(self) -> range:
         """The offsets that are affected."""
         return range(self.start_offset, self.end_offset)
 
-    @property
-    def key(self) -> str:
-        """The key of its object."""
-        return f"{lost_folder(self.cluster_id)}/{self.folder}/{self.start_offset}-{self.end_offset}-{self.sequence}"
+    def is_in_store(self, url: str) -> bool:
+        """Return whether it is about the objects in this store."""
+        return self.store == store_digest(url)
+
+    def key_in(self, url: str) -> str:
+        """Return the key of its object in a store. It names only another store, because this one may be moved."""
+        key = f"{lost_folder(self.cluster_id)}/{self.folder}/{self.start_offset}-{self.end_offset}-{self.sequence}"
+        return key if self.is_in_store(url) else f"{key}-{self.store}"
 
     @classmethod
-    def parse(cls, key: str) -> Self | None:
-        """Parse a key; None if it is another kind of object."""
-        number = "([0-9]{1,19})"
-        match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/lost/(.+)/{number}-{number}-{number}", key)
-        return cls(match[1], match[2], int(match[3]), int(match[4]), int(match[5])) if match else None
+    def parse(cls, key: str, url: str) -> Self | None:
+        """Parse a key in a store; None if it is another kind of object."""
+        numbers = "-".join(["([0-9]{1,19})"] * 3)
+        match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/lost/(.+)/{numbers}(?:-([0-9a-f]{{16}}))?", key)
+        if match is None:
+            return None
+        return cls(match[1], match[2], int(match[3]), int(match[4]), int(match[5]), match[6] or store_digest(url))
 
 
 class RestorePoint(NamedTuple):

@@ -13,6 +13,10 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.remote_log import RemoteLog
 
 CHECK_S = 6.0
+LISTING_AGE_MAX_MS = 3_600_000
+"""An older listing does not show that the newest restore point is intact."""
+NAMED_MAX = 5
+"""How many partitions, nodes or losses a text names."""
 LeaderEpochs = list[tuple[TopicIdPartition, int]]
 
 
@@ -110,6 +114,8 @@ class StorageReply(Struct, frozen=True, omit_defaults=True):
     """The size of the logs that the node leads and still downloads."""
     is_unfinished: bool = False
     """Whether a check of the store needs more time."""
+    about_others: Sequence[str] = ()
+    """The problems of other nodes. Each names its node."""
 
 
 StorageRequest = (

@@ -32,8 +32,8 @@ class StorageRuntime:
         self.stores = Stores(node)
         self.store_check = StoreCheck(node, self.stores, peers)
         self._commits = RemoteLogCommits(node.controller_client, errors)
-        self.catalog = Catalog(node, self.stores, self._commits)
         lost_objects = LostObjects(node, self.stores)
+        self.catalog = Catalog(node, self.stores, self._commits, lost_objects)
         self.verifier = Verifier(node, self.catalog, self._commits, lost_objects)
         listings = Listings(node, self.stores, self._commits, lost_objects)
         self.restore_points = RestorePoints(node, self.catalog, listings, self.store_check, peers, errors)
@@ -81,5 +81,6 @@ class StorageRuntime:
             case m.DescribeDownloads():
                 return await describe_downloads(self._node)
             case m.DescribeProblems():
-                return m.StorageReply(notes=[*self.restore_points.problems(), *self.leaders.problems()])
+                notes = [*self.restore_points.problems(), *self.leaders.problems()]
+                return m.StorageReply(notes=notes, about_others=self.restore_points.nodes_without_store())
         return m.StorageReply()

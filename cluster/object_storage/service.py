@@ -1,6 +1,7 @@
 """The entry to object storage for the rest of a node. It starts the runtime when that is first needed."""
 
 import asyncio
+from collections.abc import Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -8,6 +9,7 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.object_storage import messages as m
 from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.messages import LISTING_AGE_MAX_MS, NAMED_MAX
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -17,6 +19,7 @@ from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.effective_config import config_layers, topic_value
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.records import LastRestorePoint
 from ottla.kraft.metadata.remote_config import TIERED_KEY
 from ottla.kraft.metadata.remote_log import Loss, LossState, RemoteState
 from ottla.kraft.metadata.requests import AlterRemoteLogs, LossAcceptance
@@ -25,8 +28,6 @@ if TYPE_CHECKING:
     from ottla.cluster.object_storage.runtime import StorageRuntime
 
 ACCEPT_S = 10.0
-NAMED_MAX = 5
-LISTING_AGE_MAX_MS = 3_600_000
 
 
 class PartitionLoss(NamedTuple):
@@ -181,17 +182,8 @@ class ObjectStorageService:
                 "may be torn: the logs and the store have lost their markers; `ottla transactions find-hanging` shows "
                 "those that you must end"
             )
-        if time_ms and last.incomplete:
-            problems.append(f"the newest restore point is partial; missing or older in it: {last.incomplete}")
-        if time_ms and last.is_damaged and not losses:
-            problems.append(
-                "the newest restore point is lost, or may need an object that was; the next one replaces it"
-            )
-        if time_ms and not last.is_damaged and not last.is_listed(node.clock.wall_ms(), LISTING_AGE_MAX_MS):
-            problems.append(
-                "objects may be missing: the store has not been listed in the last hour, or since the last sign of a "
-                "loss; wait for the listing"
-            )
+        if time_ms:
+            problems += _problems_of(last, node.clock.wall_ms(), has_losses=bool(losses))
         return BackupStatus(
             url=node.url,
             interval_ms=interval_ms,
@@ -250,11 +242,11 @@ class ObjectStorageService:
         """Return what fails on the live nodes, a few sentences for each. They may name topics."""
         if not self._needed.is_set():
             return []
-        return [
-            f"node {node_id}: {note}"
-            for node_id, reply in (await self._ask_live_nodes(m.DescribeProblems())).items()
-            for note in (["no answer"] if reply is None else reply.notes)
-        ]
+        problems: list[str] = []
+        for node_id, reply in (await self._ask_live_nodes(m.DescribeProblems())).items():
+            problems += (f"node {node_id}: {note}" for note in (["no answer"] if reply is None else reply.notes))
+            problems += reply.about_others if reply else ()
+        return problems
 
     def obstacle(self, partition: Partition) -> str:
         """Return why a partition that this node leads does not upload or free its disk, or ""."""
@@ -264,3 +256,21 @@ class ObjectStorageService:
     def failed_requests(self) -> int:
         """How many uploads, downloads and checks of this node have failed in an object store."""
         return self.runtime.stores.failed_requests if self._needed.is_set() else 0
+
+
+def _problems_of(last: LastRestorePoint, now_ms: int, *, has_losses: bool) -> Iterator[str]:
+    """Yield what is known against the newest restore point, and what is not known about it."""
+    if last.incomplete:
+        yield f"the newest restore point is partial; missing or older in it: {last.incomplete}"
+    if last.is_damaged and not has_losses:
+        yield "the newest restore point is lost, or may need an object that was; the next one replaces it"
+    if not last.is_damaged and not last.is_listed(now_ms, LISTING_AGE_MAX_MS):
+        yield (
+            "objects may be missing: the store has not been listed in the last hour, or since the last sign of a "
+            "loss; wait for the listing"
+        )
+    if last.sources:
+        yield (
+            f"the newest restore point needs objects in {', '.join(last.sources)} that no listing checks; wait until "
+            "the leaders have copied them"
+        )

@@ -52,8 +52,7 @@ class RemoteBrokerConfig(ShareBrokerConfig, frozen=True, kw_only=True, rename=do
         int, Meta(ge=1000, le=INT32_MAX, description="The time between two restore points.")
     ] = 300_000
     backup_retention_ms: Annotated[
-        int,
-        Meta(ge=0, le=INT64_MAX, description="How long restore points are kept. The newest complete one always stays."),
+        int, Meta(ge=0, le=INT64_MAX, description="How long restore points are kept. The last intact one always stays.")
     ] = 604_800_000
     backup_scrub_enable: Annotated[
         bool,

@@ -132,6 +132,8 @@ class RemoteLog(Struct, frozen=True, kw_only=True, omit_defaults=True):
     compacted_offset: int = 0
     """The log was compacted up to here before it was uploaded."""
     restored_ms: int = 0
+    restored_sequence: int = 0
+    """The number of the restore point that it was restored from, or of one directly before that."""
     clock_lag_ms: int = 0
     """The append times in the objects may be this much too early, because a clock was set at `clock_set_ms`."""
     clock_set_ms: int = 0

@@ -197,7 +197,12 @@ def _restore_topic(
             # Share groups compare leader epochs. A download brings them into the log.
             epochs = log.epochs if state is RemoteState.SERVING else ()
             log = RemoteLog(
-                start_offset=log.start_offset, chains=log.chains, state=state, epochs=epochs, restored_ms=request.now_ms
+                start_offset=log.start_offset,
+                chains=log.chains,
+                state=state,
+                epochs=epochs,
+                restored_ms=request.now_ms,
+                restored_sequence=request.saved.last_restore_point.sequence + 1,
             )
             # No copy reads the objects that the cluster's own store has already.
             is_in_place = request.saved.cluster_id == draft.image.cluster_id and state is RemoteState.SERVING

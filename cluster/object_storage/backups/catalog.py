@@ -14,10 +14,12 @@ from msgspec.structs import replace
 
 from ottla.cluster.object_storage.backups.expiry import expired_points
 from ottla.cluster.object_storage.chains.chain_store import LOST, result_or_error
+from ottla.cluster.object_storage.chains.lost_objects import LostObjects
 from ottla.cluster.object_storage.chains.object_format import damaged, digest
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import RESTORE_POINTS, LostOffsets, RestorePoint, cluster_key, lost_folder
+from ottla.cluster.object_storage.keys import RESTORE_POINTS, LostOffsets, RestorePoint, cluster_key
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
+from ottla.cluster.object_storage.messages import LISTING_AGE_MAX_MS
 from ottla.cluster.object_storage.stores import Stores
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.common import formats
@@ -84,7 +86,10 @@ class _Content(msgspec.Struct, array_like=True):
 class Catalog:
     """Lists, reads, writes and deletes restore points. All methods raise ObjectStoreError."""
 
-    def __init__(self, node: StorageDependencies, stores: Stores, commits: RemoteLogCommits) -> None:
+    def __init__(
+        self, node: StorageDependencies, stores: Stores, commits: RemoteLogCommits, lost_objects: LostObjects
+    ) -> None:
+        self._lost_objects = lost_objects
         self._commits = commits
         self.stores = stores
         self.in_use = asyncio.Lock()
@@ -145,7 +150,11 @@ class Catalog:
 
     async def load(self, url: str, point: RestorePoint) -> SavedMetadata:
         """Read a restore point. Also raises UnknownFormatError, UnreadableMetadataError."""
-        return await self._node.disk.work(partial(_replay, await self._read(url, point), url, point))
+        try:
+            return await self._node.disk.work(partial(_replay, await self._read(url, point), url, point))
+        except DamagedObjectError:
+            await self._lost_objects.note_damaged_point(url, point)
+            raise
 
     async def topics_named(
         self, url: str, points: Sequence[RestorePoint], name: str
@@ -168,23 +177,19 @@ class Catalog:
         newest = {topic.topic_id: (index, topic) for index, topic in sorted(topics.items()) if topic}
         return {points[index]: topic for index, topic in sorted(newest.values())}, errors
 
-    async def lost_offsets(self, url: str, cluster_id: str) -> list[LostOffsets]:
-        """Return what a cluster has noted about lost objects."""
-        listing = self.stores.listing(url, lost_folder(cluster_id))
-        return [note async for stored in listing if (note := LostOffsets.parse(stored.key))]
-
     async def known_losses(self, url: str, point: RestorePoint, topic: str = "") -> list[KnownLoss]:
         """Return the records of a restore point, or of one of its topics, that were found lost. Raises as `load`."""
-        notes = await self.lost_offsets(url, point.cluster_id)
+        notes = await self._lost_objects.notes(url, point.cluster_id)
         losses = await self._losses_in(url, point, notes) if notes else []
-        return [loss for loss in losses if topic in ("", loss.topic)]
+        # Several notes may name the same offsets.
+        return list({str(loss): loss for loss in losses if topic in ("", loss.topic)}.values())
 
     async def _losses_in(self, url: str, point: RestorePoint, notes: Sequence[LostOffsets]) -> list[KnownLoss]:
         return await self._node.disk.work(partial(_known_losses, (await self.load(url, point)).image, notes))
 
     async def damaged_points(self, url: str, points: Sequence[RestorePoint]) -> set[RestorePoint]:
         """Return those of one cluster's restore points, given oldest first, that need records which were found lost."""
-        if not points or not (notes := await self.lost_offsets(url, points[0].cluster_id)):
+        if not points or not (notes := await self._lost_objects.notes(url, points[0].cluster_id)):
             return set()
 
         async def read(point: RestorePoint) -> frozenset[LostOffsets] | None:
@@ -208,12 +213,23 @@ class Catalog:
         async with self.in_use:
             points = await self.restore_points(url, node.cluster_id)
             limits = node.setting("backup.retention.ms"), node.setting("backup.interval.ms")
-            expired = set(expired_points(points, node.clock.wall_ms(), *limits) if node.clock.may_delete else ())
-            assert not expired.intersection(points[-1:]), points
-            for point in filter(expired.__contains__, points):
+            expired = expired_points(points, node.clock.wall_ms(), *limits) if node.clock.may_delete else []
+            assert not set(expired).intersection(points[-1:]), points
+            deleted = set[RestorePoint]()
+            for point in expired:
+                if not self._is_checked(url, points[-1]):
+                    # An older restore point may be the last intact one.
+                    break
                 with self.stores.using(url) as store:
                     await store.delete(point.key)
-        return [point for point in points if point not in expired]
+                deleted.add(point)
+        return [point for point in points if point not in deleted]
+
+    def _is_checked(self, url: str, point: RestorePoint) -> bool:
+        """Return whether a restore point is the newest, and a listing has found its objects since the last loss."""
+        last = self._node.metadata.image.last_restore_point
+        is_listed = last.is_listed(self._node.clock.wall_ms(), LISTING_AGE_MAX_MS)
+        return is_listed and (last.url, last.sequence, last.is_damaged) == (url, point.sequence, False)
 
 
 async def _read_changes(
@@ -251,7 +267,7 @@ def _known_losses(image: MetadataImage, notes: Iterable[LostOffsets]) -> list[Kn
         for number, log in logs.items()
         for chain in log.chains
         for note in by_folder.get(chain.folder, ())
-        if (offsets := overlap(overlap(note.offsets, chain.offsets), log.offsets))
+        if note.is_in_store(chain.url) and (offsets := overlap(overlap(note.offsets, chain.offsets), log.offsets))
     ]
 
 

@@ -13,12 +13,14 @@ def expired_points(
 ) -> list[RestorePoint]:
     """Return those of a cluster's restore points, given oldest first, that may be deleted.
 
-    A clock alone deletes none: as many as fit into the retention always stay, and so does the newest complete one.
+    A clock alone deletes none: as many as fit into the retention always stay. While the newest is partial, all
+    complete ones stay: only the objects of the newest are checked, so any of them may be the last intact one.
     """
-    complete = [point for point in points if not point.incomplete_partitions]
     surplus = points[: -max(retention_ms // interval_ms, 1)]
+    if surplus and points[-1].incomplete_partitions:
+        surplus = [point for point in surplus if point.incomplete_partitions]
     # A time that is far ahead was wrong, and would keep its records for as long.
-    return [point for point in surplus if abs(now_ms - point.time_ms) > retention_ms and point not in complete[-1:]]
+    return [point for point in surplus if abs(now_ms - point.time_ms) > retention_ms]
 
 
 class UsedOffsets:
@@ -39,9 +41,13 @@ class UsedOffsets:
             start, end = used.get(topic_id) or (log.start_offset, inf if f"/{topic_id}/" in chain.folder else 0)
             used[topic_id] = min(start, log.start_offset), max(end, chain.root.end_offset)
 
+    def add_point(self, point: RestorePoint) -> None:
+        """Note that a restore point is kept, and with it a note that it is damaged."""
+        self._by_folder[point.key] = {UUID(int=0): (0, inf)}
+
     def is_needed(self, key: str) -> bool:
         """Return whether an object may have records or manifests of these logs, or notes their loss."""
-        if (note := LostOffsets.parse(key)) is not None:
+        if (note := LostOffsets.parse(key, "")) is not None:
             return self._is_used(note.folder, note.offsets)
         name = ObjectName.parse(key)
         return name is not None and self._is_used(key.rpartition("/")[0], range(name.base_offset, name.end_offset))

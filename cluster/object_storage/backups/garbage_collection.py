@@ -7,7 +7,14 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.object_storage.backups.catalog import Catalog
 from ottla.cluster.object_storage.backups.expiry import UsedOffsets
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint, logs_folder, lost_folder, partition_folder
+from ottla.cluster.object_storage.keys import (
+    RESTORE_POINTS,
+    LostOffsets,
+    RestorePoint,
+    logs_folder,
+    lost_folder,
+    partition_folder,
+)
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.remote_log import RemoteState
 from ottla.object_store.store import DamagedObjectError, MissingObjectError
@@ -34,6 +41,7 @@ class GarbageCollection:
         node, stores = self._node, self._catalog.stores
         await self._mark(self._image)
         for point in self._retained:
+            self._used.add_point(point)
             try:
                 await self._mark((await self._catalog.load(self._url, point)).image)
             except DamagedObjectError as error:
@@ -52,12 +60,18 @@ class GarbageCollection:
         deleted = 0
         for folder in (logs_folder(node.cluster_id), lost_folder(node.cluster_id)):
             async for stored in stores.listing(self._url, folder):
-                is_needed = self._used.is_needed(stored.key) or stored.key.rsplit("/", 2)[0] in self._searched
-                if not is_needed and now_ms - stored.modified_ms > MIN_AGE_MS:
+                if not self._is_needed(stored.key) and now_ms - stored.modified_ms > MIN_AGE_MS:
                     with stores.using(self._url) as store:
                         await store.delete(stored.key)
                     deleted += 1
         return deleted
+
+    def _is_needed(self, key: str) -> bool:
+        note = LostOffsets.parse(key, self._url)
+        if note and not (note.is_in_store(self._url) and f"/{self._node.cluster_id}/" in note.folder):
+            # The restore points of another store or cluster may need it for any time.
+            return True
+        return self._used.is_needed(key) or key.rsplit("/", 2)[0] in self._searched
 
     async def _mark(self, image: MetadataImage) -> None:
         logs = ((topic_id, *entry) for topic_id, logs in image.remote_logs.items() for entry in logs.items())

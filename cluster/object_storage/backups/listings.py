@@ -76,14 +76,16 @@ class Listings:
         """
         began_ms, loss_reports = self._node.clock.wall_ms(), self._node.metadata.image.last_restore_point.loss_reports
         needed, intact, count = await self._needed_chains(url, images), set[_Walk](), 0
+        complete = set[ObjectChain]()
         async for folder, listed in self._folders(url, objects_max):
             if (count := count + len(listed)) > objects_max:
                 return None
-            for chain in list(needed.get(folder, ())):
-                if await self._doubt(chain, listed, intact) is None:
-                    del needed[folder][chain]
-        has_losses = await self._report_noted(await self._needed_chains(url, images))
-        async for folder, chains in in_slices(needed.items()):
+            for chain in needed.get(folder, ()):
+                if chain not in complete and await self._doubt(chain, listed, intact) is None:
+                    complete.add(chain)
+        has_losses = await self._report_noted(url, needed)
+        async for folder, of_folder in in_slices(needed.items()):
+            chains = {chain: identities for chain, identities in of_folder.items() if chain not in complete}
             # Not every store lists the objects of a folder one after the other.
             listed = await self._folder(url, folder) if chains else ListedObjects()
             for chain, identities in chains.items():
@@ -100,7 +102,7 @@ class Listings:
     async def look_up_new_objects(self, url: str, image: MetadataImage, previous: MetadataImage) -> bool:
         """Check the objects that a restore point has beyond the previous one. Returns whether it needs lost ones."""
         needed, known = await self._needed_chains(url, [image]), await self._needed_chains(url, [previous])
-        has_losses = await self._report_noted(needed)
+        has_losses = await self._report_noted(url, needed)
         parts = iter(
             [
                 (replace(chain, start_offset=offsets.start, end_offset=offsets.stop), identities)
@@ -133,13 +135,16 @@ class Listings:
                     raise error
         return losses
 
-    async def _report_noted(self, needed: _Needed) -> bool:
+    async def _report_noted(self, url: str, needed: _Needed) -> bool:
         """Let the leaders check the needed objects that anybody has found lost. Returns whether there are any."""
-        has_losses = False
-        for folder, noted in (await self._lost_objects.noted_losses()).items():
+        has_losses, by_folder = False, defaultdict[str, set[range]](set)
+        for note in await self._lost_objects.notes(url, self._node.cluster_id):
+            if note.is_in_store(url):
+                by_folder[note.folder].add(note.offsets)
+        for folder, noted in by_folder.items():
             for chain, identities in needed.get(folder, {}).items():
-                parts = ((loss, overlap(loss.offsets, chain.offsets)) for loss in noted)
-                if losses := [Loss(part.start, part.stop, loss.reason) for loss, part in parts if part]:
+                parts = (overlap(offsets, chain.offsets) for offsets in noted)
+                if losses := [Loss(part.start, part.stop, f"{folder} has lost objects") for part in parts if part]:
                     await self._report_to_leaders(identities, sorted(losses, key=lambda loss: loss.start_offset))
                     has_losses = True
         return has_losses
@@ -197,7 +202,7 @@ class Listings:
 
     async def _report(self, chain: ObjectChain, identities: Iterable[TopicIdPartition], losses: list[Loss]) -> None:
         await self._report_to_leaders(identities, losses)
-        await self._lost_objects.note_losses([chain], losses)
+        await self._lost_objects.note_losses(RemoteLog(chains=(chain,)), losses)
 
     async def _report_to_leaders(self, identities: Iterable[TopicIdPartition], losses: list[Loss]) -> None:
         for identity in sorted(identities):

@@ -14,7 +14,7 @@ from ottla.cluster.object_storage.backups.garbage_collection import GarbageColle
 from ottla.cluster.object_storage.backups.listings import Listing, Listings
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
-from ottla.cluster.object_storage.messages import BackupError, StoragePeers
+from ottla.cluster.object_storage.messages import NAMED_MAX, BackupError, StoragePeers
 from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.common.node_log import get_logger
@@ -36,7 +36,6 @@ LISTED_WITH_POINT_MAX = 10_000
 """A store with at most so many objects is listed for each restore point, a larger one beside them."""
 LISTING_INTERVAL_MS = 30 * 60_000
 LISTING_PAUSE_S = 10.0
-NAMED_MAX = 5
 _FAILED, _NOT_COLLECTED, _NOT_LISTED = "no restore point", "unused objects not deleted", "store not listed"
 
 
@@ -72,8 +71,12 @@ class RestorePoints:
         """Return why the last attempts have failed."""
         if not self._node.controller.active or not self._node.url:
             return []
-        nodes = [f"node {node_id} cannot use the store: {reason}" for node_id, reason in self._without_store.items()]
-        return [*(f"{event}: {reason}" for event, reason in self._failures.items()), *nodes[:NAMED_MAX]]
+        return [f"{event}: {reason}" for event, reason in self._failures.items()]
+
+    def nodes_without_store(self) -> list[str]:
+        """Return why other nodes have failed the last check."""
+        failures = self._without_store.items() if self._node.controller.active and self._node.url else ()
+        return [f"node {node_id} cannot use the store: {reason}" for node_id, reason in failures][:NAMED_MAX]
 
     async def run_backups(self) -> None:
         """Run until cancelled."""
@@ -145,9 +148,7 @@ class RestorePoints:
             await node.controller.submit(CommitRestorePoint(restore_point=last))
             took_ms = node.clock.wall_ms() - time_ms
             log.info("restore point written", key=point.key, took_ms=took_ms, incomplete=last.incomplete or None)
-            # Otherwise an older restore point may be the last intact one.
-            if not node.metadata.image.last_restore_point.is_damaged:
-                await self._expire(url, point, previous.time_ms)
+            await self._expire(url, point, previous.time_ms)
             return point
 
     async def _check_objects(
@@ -184,7 +185,7 @@ class RestorePoints:
         while True:
             await asyncio.sleep(RETRY_S_MAX)
             if self._without_store and self._node.controller.active and not self._lock.locked():
-                # `problems` still has the reason.
+                # `nodes_without_store` still has the reason.
                 with suppress(OttlaError):
                     await self._store_check.check_nodes(self._node.require_url())
                     await self.create()

@@ -7,10 +7,10 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.backups.catalog import Catalog, KnownLoss, SavedMetadata
-from ottla.cluster.object_storage.backups.restore_points import NAMED_MAX, partition_names
+from ottla.cluster.object_storage.backups.restore_points import partition_names
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
-from ottla.cluster.object_storage.messages import DescribeDownloads, Restore, StoragePeers, StorageReply
+from ottla.cluster.object_storage.messages import NAMED_MAX, DescribeDownloads, Restore, StoragePeers, StorageReply
 from ottla.cluster.object_storage.stores import StoreCheck, call_nodes
 from ottla.cluster.peers.rpc import ATTEMPT_S
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from itertools import islice
 from typing import NamedTuple
 
@@ -16,7 +17,7 @@ from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
-from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.kraft.metadata.remote_log import Loss, RemoteLog, without
 
 PART_S = 1.0
 PROBLEMS_MAX = 100
@@ -76,10 +77,9 @@ class Verifier:
     async def _verify_part(
         self, url: str, point: RestorePoint, image: MetadataImage, position: tuple[int, int]
     ) -> VerifiedPart:
-        loop, chains = asyncio.get_running_loop(), ChainStore(self._catalog.stores)
+        loop, chains = asyncio.get_running_loop(), ChainStore(self._catalog.stores, only_at=url)
         size_bytes, problems = 0, list[str]()
-        is_own = (url, point.cluster_id) == (self._node.url, self._node.cluster_id)
-        noted = await self._lost_objects.noted_losses() if is_own else {}
+        noted = {note.folder for note in await self._lost_objects.notes(url, point.cluster_id)}
         deadline_s, (first, offset) = loop.time() + PART_S, position
         logs = (
             _Log(index, topic, number, image.remote_log(topic.topic_id, number))
@@ -103,15 +103,31 @@ class Verifier:
                     f"{topic.name}-{number}, offsets {loss.start_offset} to {loss.end_offset - 1}: {loss.reason}"
                     for loss in part.losses
                 )
-                if is_own and (part.losses or any(chain.folder in noted for chain in log.chains)):
-                    await self._commits.report_losses(TopicIdPartition(topic.topic_id, number), part.losses)
-                    checked = [range(start_offset(log, index), part.end_offset)]
-                    await self._lost_objects.note_losses(log.chains, part.losses, checked, point.sequence)
+                if part.losses or any(chain.folder in noted for chain in log.chains):
+                    identity = TopicIdPartition(topic.topic_id, number)
+                    offsets = range(start_offset(log, index), part.end_offset)
+                    await self._note_result(url, point, identity, log, offsets, part.losses)
                 if part.end_offset < log.end_offset:
                     return VerifiedPart(size_bytes, problems, (index, part.end_offset))
                 if (index == group[-1].position and loop.time() > deadline_s) or len(problems) >= PROBLEMS_MAX:
                     return VerifiedPart(size_bytes, problems, (index + 1, 0))
         return VerifiedPart(size_bytes, problems, None)
+
+    async def _note_result(
+        self,
+        url: str,
+        point: RestorePoint,
+        identity: TopicIdPartition,
+        log: RemoteLog,
+        offsets: range,
+        losses: list[Loss],
+    ) -> None:
+        is_own = (url, point.cluster_id) == (self._node.url, self._node.cluster_id)
+        if is_own or url in self._node.metadata.image.last_restore_point.sources:
+            await self._commits.report_losses(identity, losses)
+        with nullcontext() if is_own else self._lost_objects.logging_errors():
+            await self._lost_objects.note_losses(log, losses, point.sequence)
+            await self._lost_objects.check_notes(log, without(offsets, (loss.offsets for loss in losses)))
 
 
 def _groups(logs: Iterable[_Log]) -> Iterator[list[_Log]]:

@@ -55,14 +55,14 @@ class ChunkPlace(NamedTuple):
 class ChainStore:
     """Finds chunks through the manifests, of which it caches the recent ones. A new instance sees the store as it is.
 
-    With `only_at_url`, a chain that names another store is not looked for in the cluster's present one.
+    A chain in the store `only_at` is not looked for in the cluster's present one.
     """
 
-    def __init__(self, stores: Stores, *, only_at_url: bool = False) -> None:
+    def __init__(self, stores: Stores, *, only_at: str = "") -> None:
         self.stores = stores
         self.guessed: set[str] = set()
         """The objects that stand in for lost ones with the same offsets. Nobody may have read them back."""
-        self._only_at_url = only_at_url
+        self._only_at = only_at
         self._manifests = OrderedDict[str, list[ManifestEntry]]()
 
     async def walk(
@@ -143,7 +143,7 @@ class ChainStore:
         return [name for key in keys if (name := ObjectName.parse(key)) and name.base_offset < name.end_offset]
 
     def _urls(self, chain: ObjectChain) -> list[str]:
-        return [chain.url] if self._only_at_url else self.stores.urls_of(chain)
+        return [chain.url] if chain.url == self._only_at else self.stores.urls_of(chain)
 
     async def _read(self, chain: ObjectChain, read: Callable[[ObjectStore], Awaitable[T]]) -> T:
         """Try each store. An object is lost only if all of them say so."""

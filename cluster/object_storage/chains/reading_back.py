@@ -6,7 +6,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
+from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore, ChunkPlace, result_or_error
+from ottla.cluster.object_storage.chains.object_format import Chunk
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import Loss, RemoteLog
 
@@ -31,9 +32,10 @@ async def read_back(
     deadline_s = loop.time() + limit_s
     try:
         async for window in chains.windows(log, offsets):
-            for place, result in zip(
-                window, await chains.read_chunks(window, with_manifests=with_manifests), strict=True
-            ):
+            results = await chains.read_chunks(window, with_manifests=with_manifests)
+            if with_manifests:
+                await _check_other_manifests(chains, window, results)
+            for place, result in zip(window, results, strict=True):
                 if isinstance(result, LOST):
                     add_loss(losses, place.loss(result))
                 elif isinstance(result, OttlaError):
@@ -48,6 +50,22 @@ async def read_back(
             raise
         return ReadBack(reached, size_bytes, losses)
     return ReadBack(offsets.stop, size_bytes, losses)
+
+
+async def _check_other_manifests(
+    chains: ChainStore, window: list[ChunkPlace], results: list[Chunk | OttlaError]
+) -> None:
+    """Replace the results of chunks whose manifest is damaged. Only an object's first chunk is read with it."""
+    intact_name = ""
+    for index, (chain, entry, _) in enumerate(window):
+        if isinstance(results[index], OttlaError):
+            continue
+        if entry.position and entry.name != intact_name:
+            manifest = await result_or_error(chains.manifest(chain, entry.name))
+            if isinstance(manifest, OttlaError):
+                results[index] = manifest
+                continue
+        intact_name = entry.name
 
 
 def add_loss(losses: list[Loss], loss: Loss) -> None:

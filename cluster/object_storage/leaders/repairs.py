@@ -64,16 +64,38 @@ class Repairs:
         if losses and self._node.url:
             # Otherwise an operator could give up records that only this node does not find.
             await self._store_check.require_same_store(self._node.url)
-        new = with_losses(old, losses)
+        noted = await self._check_readable(partition, old, chains, losses)
+        new = with_losses(old, [*losses, *(Loss(part.start, part.stop, "a manifest is lost") for part in noted)])
         if new != old:
             await self._commits.commit_log(partition, epoch, old, new)
-        await self._lost_objects.note_losses(old.chains, losses, [loss.offsets for loss in old.losses])
+        await self._lost_objects.note_losses(old, losses)
+        if noted and (offsets := overlap(noted[0], partition.remote.offsets)):
+            await self._copy_objects(partition, epoch, partition.remote, offsets)
+
+    async def _check_readable(
+        self, partition: Partition, old: RemoteLog, chains: ChainStore, losses: Sequence[Loss]
+    ) -> list[range]:
+        """Update the notes for the reported offsets that could be read, and return those that need new objects.
+
+        Their records are intact, but not the manifests. Otherwise all later restore points would count as damaged.
+        """
+        lost = [loss.offsets for loss in losses]
+        readable = [part for loss in old.losses for part in without(loss.offsets, lost)]
+        for offsets, state in (part for other in readable for part in _parts(partition, other)):
+            if state is not LossState.REPAIRABLE:
+                await self._lost_objects.note_losses(old, (await read_back(chains, old, offsets)).losses)
+        noted = await self._lost_objects.check_notes(old, readable)
+        if old.is_downloading or not partition.log.config.is_backed_up:
+            return []
+        # The objects in other stores are copied anyway.
+        owned = [chain.offsets for chain in old.chains if self._node.owns(chain)]
+        return [part for offsets in noted for other in owned if (part := overlap(offsets, other))]
 
     async def repair(self, partition: Partition, epoch: int) -> None:
         """Upload the first lost records again that the log has."""
         remote, offsets = partition.remote, next(repairable_offsets(partition))
         # Earlier restore points stay damaged, so this must not be left to a check that may have failed.
-        await self._lost_objects.note_losses(remote.chains, [Loss(offsets.start, offsets.stop)])
+        await self._lost_objects.note_losses(remote, [Loss(offsets.start, offsets.stop)])
         await self._uploader.upload_again(partition, epoch, offsets)
 
     def read_settings(self) -> None:
@@ -100,6 +122,7 @@ class Repairs:
         part = await read_back(ChainStore(self._chains.stores), old, offsets, limit_s=STEP_S)
         self.next_scrub_ms = began_ms + 1000 * part.size_bytes // self._node.setting("log.scrub.max.bytes.per.second")
         await self._commits.report_losses(partition.identity, part.losses)
+        await self._lost_objects.note_losses(old, part.losses)
         if part.end_offset < offsets.stop:
             new = replace(old, scrub_offset=part.end_offset)
         else:
@@ -128,17 +151,21 @@ class Repairs:
         elif any(offsets.start in local for local in old.also_local(partition.log.local_start_offset)):
             await self._uploader.upload_again(partition, epoch, offsets)
         else:
-            window = await anext(self._chains.windows(old, offsets, uploads.OBJECT_BYTES))
-            chunks = await intact_chunks(self._chains, self._commits, partition, window[: uploads.OBJECT_CHUNKS_MAX])
-            chain = await self._uploader.upload_chunks(partition, epoch, old.chain_before(offsets.start), chunks)
-            await self._uploader.commit_replacement(partition, epoch, old, chain, offsets.start)
+            await self._copy_objects(partition, epoch, old, offsets)
+
+    async def _copy_objects(self, partition: Partition, epoch: int, old: RemoteLog, offsets: range) -> None:
+        """Replace the objects of the first of these offsets with a new one that has their records."""
+        window = await anext(self._chains.windows(old, offsets, uploads.OBJECT_BYTES))
+        chunks = await intact_chunks(self._chains, self._commits, partition, window[: uploads.OBJECT_CHUNKS_MAX])
+        chain = await self._uploader.upload_chunks(partition, epoch, old.chain_before(offsets.start), chunks)
+        await self._uploader.commit_replacement(partition, epoch, old, chain, offsets.start)
 
     async def _moved_part(self, source: ObjectChain, offsets: range) -> ObjectChain | None:
         """Return the first of these offsets that the cluster's store has intact, under the same keys."""
         if not self._node.has_written(source):
             return None
         moved = replace(source, url=self._node.require_url(), start_offset=offsets.start, end_offset=offsets.stop)
-        chains = ChainStore(self._chains.stores, only_at_url=True)
+        chains = ChainStore(self._chains.stores, only_at=moved.url)
         part = await read_back(chains, RemoteLog(chains=(moved,)), offsets, limit_s=STEP_S)
         moved = replace(moved, end_offset=min([part.end_offset, *(loss.start_offset for loss in part.losses)]))
         return moved if moved.offsets else None

@@ -42,7 +42,7 @@ def test_no_history_of_clocks_deletes_the_newest_restore_points(
     deleted = expired_points(points, now_ms, retention_ms, interval_ms)
     for point in points:
         newer = points[point.sequence + 1 :]
-        is_replaced = point.incomplete_partitions or not all(other.incomplete_partitions for other in newer)
+        is_replaced = point.incomplete_partitions or not points[-1].incomplete_partitions
         is_old = abs(now_ms - point.time_ms) > retention_ms
         assert (point in deleted) == bool(is_old and is_replaced and len(newer) >= max(retention_ms // interval_ms, 1))
 
@@ -65,7 +65,8 @@ def test_a_new_chain_takes_over_exactly_its_offsets_and_no_needed_object_is_dele
             assert used.is_needed(f"{part.folder}/{ObjectName(offset, offset + 1, 0, 1, 1, '0', '0')}") == (
                 offset >= start
             )
-            assert used.is_needed(LostOffsets("c", part.folder, offset, offset + 1, 1).key) == (offset >= start)
+            note = LostOffsets("c", part.folder, offset, offset + 1, 1, "0" * 16)
+            assert used.is_needed(note.key_in(part.url)) == (offset >= start)
     assert not used.is_needed(f"other/{ObjectName(0, END, 0, 1, 1, '0', '0')}")
 
 

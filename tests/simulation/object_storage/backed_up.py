@@ -258,12 +258,12 @@ async def restored(source: BackedUpCluster, url: str = URL, **options: Any) -> A
         yield cluster
 
 
-async def collect_garbage(cluster: BackedUpCluster, *, after_a_day: bool) -> int:
+async def collect_garbage(cluster: BackedUpCluster, *, after_a_day: bool, url: str = URL) -> int:
     objects, runtime = cluster.stores.objects, cluster.broker.object_storage.runtime
     age_ms = garbage_collection.MIN_AGE_MS * after_a_day
     objects |= {key: (data, modified_ms - age_ms) for key, (data, modified_ms) in objects.items()}
-    kept = await runtime.catalog.restore_points(URL, (await cluster.back_up()).cluster_id)
-    return await GarbageCollection(runtime._node, runtime.catalog, URL, kept).delete_unused()
+    kept = await runtime.catalog.restore_points(url, (await cluster.back_up()).cluster_id)
+    return await GarbageCollection(runtime._node, runtime.catalog, url, kept).delete_unused()
 
 
 async def back_up_during(

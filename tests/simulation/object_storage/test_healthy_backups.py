@@ -353,7 +353,7 @@ async def test_restore_points_continue_while_one_node_cannot_use_the_store(role:
             await cluster.write("not uploaded", topic="own")
         point = await cluster.back_up()
         assert point.incomplete_partitions == leads
-        assert f"node {victim} cannot use the store" in "".join(await cluster.problems())
+        assert any(text.startswith(f"node {victim} cannot use the store") for text in await cluster.problems())
         stored = dict(cluster.stores.objects)
         cluster.stores.refused_nodes.clear()
         await cluster.until_healthy()

@@ -96,7 +96,7 @@ async def test_an_offline_partition_makes_restore_points_partial(partial: bool) 
         await asyncio.sleep(70)
         assert "partial; missing or older in it: t-0" in "".join(await source.problems())
         assert source.broker.object_storage.restore_point_age().is_overdue
-        assert (await source.broker.object_storage.runtime.catalog.restore_points(URL))[:-1] == [complete]
+        assert (await source.broker.object_storage.runtime.catalog.restore_points(URL))[-2] == complete
         assert "partial" not in "".join((await source.restore(topic="other", new_name="copy")).notes)
         await source.stop()
         async with backed_up_cluster(seed=2, stores=source.stores) as cluster:
@@ -241,14 +241,16 @@ async def test_the_status_fails_once_a_node_has_missed_the_backup(found_by: str)
 async def test_a_topic_that_is_restored_within_its_store_is_read_back() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})
+        await cluster.create({}, "other")
         await cluster.write("v")
         point = await cluster.back_up()
         await cluster.change(q.DeleteTopics(names=(TOPIC,)))
         cluster.lose_object(0)
         await cluster.restore(topic=TOPIC, keep_in_store=True)
         await cluster.until_problem("offsets 0 to 0 of t-0")
-        notes = (await cluster.restore(topic=TOPIC, new_name="copy", at_ms=point.time_ms, validate_only=True)).notes
-        assert "lost objects" in "".join(notes)
+        for topic, warning in ((TOPIC, "lost the offsets 0 to 0 of t-0"), ("other", "lost objects")):
+            reply = await cluster.restore(topic=topic, new_name="copy", at_ms=point.time_ms, validate_only=True)
+            assert warning in "".join(reply.notes)
 
 
 async def test_a_restore_point_that_the_quorum_refuses_is_not_reported_as_written(
