@@ -1,4 +1,6 @@
-"""Searches the batches of a file: to find an offset, and to tell a torn tail from damage."""
+"""Searches the batches of a file: to find an offset, to sum their CRCs, and to tell a torn tail from damage."""
+
+from struct import Struct
 
 from crc32c import crc32c
 
@@ -15,6 +17,7 @@ LENGTH_END = 12
 MAGIC_AT = 16
 SECTOR_BYTES = 512
 """A disk stores at least so many aligned bytes together."""
+_length_epoch_crc = Struct(">8xIIxI").unpack_from
 
 
 def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int) -> tuple[int, int] | None:
@@ -38,6 +41,21 @@ def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int) -> tuple[
             raise CorruptBatchError(f"the CRC-32C of the batch at byte {position} does not match")
         expected, position = header.next_offset, position + header.size
     return None
+
+
+def sum_crcs(chunk: memoryview, origin: int, position: int, stop: int) -> tuple[int, int]:
+    """Return the position after the batches from `position` to `stop`, and what their headers add to a `CrcSum`.
+
+    `chunk` has the file's bytes from `origin` on. The sum ends at a header outside of it, or at an impossible length.
+    """
+    at, limit, total = position - origin, min(stop - origin, len(chunk) - CRC_FROM + 1), 0
+    while at < limit:
+        length, epoch, crc = _length_epoch_crc(chunk, at)
+        if length < HEADER_BYTES - LENGTH_END:
+            break
+        at += length + LENGTH_END
+        total += crc + epoch
+    return origin + at, total
 
 
 def valid_batch_from(file: DiskFile, position: int, stop: int, *, first_offset: int, next_offset: int) -> int | None:

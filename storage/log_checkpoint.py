@@ -6,6 +6,7 @@ from ottla.common import formats
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError
+from ottla.storage.indexes.offset_index import CrcSum
 from ottla.storage.leader_epochs import EpochEnd
 from ottla.storage.segment_check import Fingerprint
 
@@ -42,6 +43,8 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     """As in `LogDamage`."""
     fingerprints: dict[tuple[int, int], Fingerprint] = {}
     """By the sequence and the revision of their segments."""
+    crc_sums: dict[tuple[int, int], CrcSum] = {}
+    """Likewise. They cover only synced bytes, and a rebuilt index is compared with them. Release 0.1.0 drops them."""
     superseding_end: EpochEnd | None = None
     """As in `LogState`. Release 0.1.0 does not write it."""
     knows_superseding_end: bool = False

@@ -44,10 +44,13 @@ class LogMaintenance:
             # The log was truncated, so the checkpoint's content is no longer true.
         try:
             await log.files.lost_end.make_durable()
+            # An index is evidence against other batches, so it must not have any that a power cut can take back.
             for segment in list(log.segments[:-1]):
-                await _save_side_files(log, segment)
+                if segment.end_offset <= log.flush_state.synced_offset:
+                    await _save_side_files(log, segment)
+            is_worth_saving = log.active.size >= INDEXES_WORTH_SAVING_BYTES and not log.flush_state.dirty
             # Release 0.1.0 would continue the index of a segment with gaps, but without the entries for them.
-            if closing and log.active.size >= INDEXES_WORTH_SAVING_BYTES and not log.active.name.gaps:
+            if closing and is_worth_saving and not log.active.name.gaps:
                 await log.active.save_indexes()
             if content != self._saved:
                 await log_checkpoint.save(log.disk, log.folder, content)
@@ -223,6 +226,11 @@ def _checkpoint_of(log: LogState) -> LogCheckpoint:
         damaged_segments=_damaged_sequences(log),
         incomplete_from=log.damage.incomplete_from,
         fingerprints=_fingerprints(log),
+        crc_sums={
+            (segment.name.sequence, segment.name.revision): crc_sum
+            for segment in log.segments
+            if (crc_sum := segment.crc_sum) is not None
+        },
         superseding_end=log.superseding_end,
         knows_superseding_end=log.knows_superseding_end,
     )

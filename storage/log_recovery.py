@@ -30,7 +30,7 @@ from ottla.storage.log_replay import producers_at, replay
 from ottla.storage.log_state import LogState
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.segment import Segment
-from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX, UNREADABLE, DamagedRange
+from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX, REPLACED, UNREADABLE, DamagedRange
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName, resolve
 from ottla.storage.work_steps import run_steps
@@ -82,7 +82,7 @@ class _Recovery(msgspec.Struct):
     def is_unsynced_hole(self, segment: Segment, damaged: DamagedRange) -> bool:
         """Return whether a power cut explains damaged bytes. Raises OSError."""
         synced_offset = max(self.recovery_point, self.synced_offset)
-        is_unsynced = damaged.start_offset >= synced_offset and damaged.reason != UNREADABLE
+        is_unsynced = damaged.start_offset >= synced_offset and damaged.reason not in (UNREADABLE, REPLACED)
         return is_unsynced and has_blank_sector(segment.file, damaged.position, damaged.stop, damaged.start_offset)
 
     def report(self, damage: str) -> None:
@@ -164,7 +164,7 @@ def recover(
         state.metadata_level = max(state.metadata_level, saved.metadata_level)
         state.damage.incomplete_from = saved.incomplete_from
     state.damage.note_skipped(producers.skipped, log_start)
-    if run.dropped:
+    if run.dropped or not segments[-1].can_grow:
         state.roll(now_ms)
     if end >= run.files.lost_end.offset:
         state.forget_lost_end()
@@ -295,12 +295,16 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
     """Load a segment's state. Returns the damage after its last intact batch, if its end offset is not known."""
     saved, size, name = run.saved, segment.file.size, segment.name
     end = run.recovery_point if following is None else following.base_offset
-    segment.fingerprint = None if saved is None else saved.fingerprints.get((name.sequence, name.revision))
+    key = name.sequence, name.revision
+    segment.expect(*((None, None) if saved is None else (saved.fingerprints.get(key), saved.crc_sums.get(key))))
     indexes = index_files.load(run.files.disk, segment.stem, segment.base_offset)
     is_trusted = end <= run.recovery_point
     if following is None:
         is_trusted = clean and not name.gaps and _checkpoint_in(run, segment) == (size, end)
     is_trusted = is_trusted and saved is not None and name.sequence not in saved.damaged_segments
+    if indexes is not None and indexes.crc_sum is None and segment.crc_sum is not None:
+        # The file with the CRCs is lost.
+        is_trusted = False
     if is_trusted and indexes is not None and indexes.end_offset == end and indexes.size <= size:
         segment.use_saved(indexes)
         segment.has_side_files = following is not None
@@ -314,7 +318,7 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
         tail = segment.damage[0]
         _rescan(run, segment, tail.start_offset)
     _report_damage(run, segment)
-    if following is None and indexes is not None and indexes.size > segment.size:
+    if following is None and _has_longer_index(segment, indexes):
         # New batches must not take the positions for which the saved index has other CRCs.
         run.dropped = True
     if indexes is not None and following is not None and indexes.end_offset >= end:
@@ -324,6 +328,13 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
             run.now_ms if segment.damage else append_times.last_append_after_rescan(segment, saved, run.now_ms)
         )
     return tail
+
+
+def _has_longer_index(segment: Segment, indexes: index_files.SavedIndexes | None) -> bool:
+    if indexes is not None:
+        return indexes.size > segment.size
+    crcs = index_files.load_crcs(segment.disk, segment.stem, segment.base_offset, None)
+    return crcs is not None and crcs.crc_sum.position > segment.size
 
 
 def _checkpoint_in(run: _Recovery, segment: Segment) -> tuple[int, int]:

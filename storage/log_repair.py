@@ -305,7 +305,7 @@ class _Rewrite:
         """Build the new segment's indexes from what the device returns."""
         log = self._log
         span = rewritten.span(repaired.corrected(log.epochs).epoch_at)
-        span = span._replace(end_offset=self._old.end_offset, stop=rewritten.file.size)
+        span = span._replace(end_offset=self._old.end_offset, stop=rewritten.file.size, crc_sum=repaired.crc_sum)
         with _closing(log.disk.open(rewritten.file.path)) as file:
             await self._job.in_background(rewritten.rescan(file.read_uncached, span))
         damaged_bytes = sum(damaged.stop - damaged.position for damaged in rewritten.damage)

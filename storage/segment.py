@@ -8,7 +8,6 @@ from struct import Struct
 from typing import TypeVar
 
 from ottla.records.batch import (
-    CRC_AT,
     FLAGS_AT,
     HEADER_BYTES,
     TRANSACTIONAL_BIT,
@@ -20,20 +19,22 @@ from ottla.records.batch import (
 from ottla.records.buffer import Buffer
 from ottla.records.errors import CorruptBatchError
 from ottla.records.transactions import Marker, marker_at
-from ottla.storage.batch_scan import seek
+from ottla.storage.batch_scan import LENGTH_END, seek
 from ottla.storage.disk import Disk, DiskFile, ReadAt
 from ottla.storage.disk_reads import BLOCKING, DiskReads
 from ottla.storage.errors import SegmentDamagedError
 from ottla.storage.indexes import index_files
 from ottla.storage.indexes.index_files import SavedIndexes
+from ottla.storage.indexes.offset_index import CRC_MASK, UNKNOWN_CRC, CrcSum, OffsetIndex, summand_of
 from ottla.storage.indexes.offset_index import ENTRY_BYTES as OFFSET_ENTRY_BYTES
-from ottla.storage.indexes.offset_index import UNKNOWN_CRC, OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 from ottla.storage.indexes.transaction_index import TransactionIndex
 from ottla.storage.leader_epochs import LeaderEpochs
+from ottla.storage.read_evidence import Crcs, Evidence, Sums
 from ottla.storage.segment_check import (
     NO_BYTES,
     NO_COPY,
+    SUM_STEP_BYTES,
     CheckResults,
     DamagedRange,
     EpochAt,
@@ -41,7 +42,6 @@ from ottla.storage.segment_check import (
     IntactBatch,
     SegmentCheck,
     Span,
-    has_other_batch,
     unknown_epoch,
     with_distrusted,
 )
@@ -54,8 +54,10 @@ READ_BYTES_MAX, READ_BATCHES_MAX = 2 << 20, 2000
 also need fresh pages from the kernel, which cost more than the copy.
 """
 _CURSORS_MAX = 16
+_UNKNOWN_TOTAL = -(2**62)
+"""It stays negative when the CRCs of a segment are added."""
 _EMPTY = memoryview(b"")
-_crc_in = Struct(f">{CRC_AT}xI").unpack_from
+_epoch_and_crc_in = Struct(f">{LENGTH_END}xIxI").unpack_from
 
 Placed = tuple[int, int, int, int]
 """A batch in an appended buffer: (position in it, base offset, last offset, max timestamp)."""
@@ -70,6 +72,7 @@ class Segment:
 
     __slots__ = (
         "_cursors",
+        "_expected_sum",
         "_folder",
         "_index",
         "_indexed_position",
@@ -77,6 +80,7 @@ class Segment:
         "_times",
         "_transactions",
         "base_offset",
+        "crc_total",
         "created_ms",
         "damage",
         "disk",
@@ -86,6 +90,7 @@ class Segment:
         "has_durable_name",
         "has_side_files",
         "has_transactions",
+        "index_bytes",
         "is_checked",
         "last_append_ms",
         "max_timestamp",
@@ -120,13 +125,19 @@ class Segment:
         self.is_checked = False
         """Whether a check has read all of it since it was opened or truncated."""
         self.fingerprint: Fingerprint | None = None
+        self.index_bytes = 0
+        """The size of the offset index of a segment that grows. Each append reads it, so it is no property."""
+        self.crc_total = 0
+        """The sum of the CRCs of the batches that the index knows; negative while that is unknown."""
+        self._expected_sum: CrcSum | None = None
         self._interval = interval
         self._indexed_position = 0
         self._index: OffsetIndex | None = OffsetIndex(self.base_offset)
         self._times: TimeIndex | None = TimeIndex(self.base_offset)
         self.has_transactions = False
         self._transactions: TransactionIndex | None = None
-        self._cursors: dict[int, int] = {}
+        self._cursors: dict[int, tuple[int, int | None]] = {}
+        """Where reads have ended: offset -> (position, the sum there if it is known)."""
 
     @property
     def path(self) -> str:
@@ -137,6 +148,28 @@ class Segment:
     def stem(self) -> str:
         """The path of the side files without their suffix."""
         return f"{self._folder}/{self.name.stem}"
+
+    @property
+    def crc_sum(self) -> CrcSum | None:
+        """Identifies the batches that the log has written, for the checkpoint and for checks.
+
+        A damaged segment keeps the sum from before the damage, so that each check finds the damage again.
+        """
+        return (None if self.damage else self._end_sum) or self._expected_sum
+
+    @property
+    def _end_sum(self) -> CrcSum | None:
+        """The sum that continues those of the offset index up to the segment's end."""
+        return None if self.crc_total < 0 else CrcSum(self.size, self.crc_total & CRC_MASK)
+
+    @property
+    def can_grow(self) -> bool:
+        """Whether the sums can continue with new batches: not in an index of release 0.1.0, nor right after damage."""
+        return self.crc_total >= 0 and not any(self.end_offset - 1 in damaged.offsets for damaged in self.damage)
+
+    def expect(self, fingerprint: Fingerprint | None, crc_sum: CrcSum | None) -> None:
+        """Note what the checkpoint knows about a segment that was not read yet."""
+        self.fingerprint, self._expected_sum, self.crc_total = fingerprint, crc_sum, _UNKNOWN_TOTAL
 
     @property
     def unusable(self) -> list[DamagedRange]:
@@ -189,12 +222,15 @@ class Segment:
         if timestamp > self.max_timestamp:
             self.max_timestamp = timestamp
             self.max_timestamp_offset = base
+        epoch, crc = _epoch_and_crc_in(data, at)
         distance = position - self._indexed_position
         if base != self.end_offset or (distance >= self._interval if position else self.name.gaps):
             self._indexed_position = position
-            self.index.append(base, position, _crc_in(data, at)[0])
+            self.index.append(base, position, crc, self.crc_total)
+            self.index_bytes += OFFSET_ENTRY_BYTES
             if self.max_timestamp >= 0:
                 self.times.append(self.max_timestamp, self.max_timestamp_offset)
+        self.crc_total += crc + epoch
         self.end_offset = last + 1
 
     def _index_transaction(self, header: BatchHeader, marker: Marker | None) -> None:
@@ -234,11 +270,6 @@ class Segment:
         assert self._times is not None
         return self._times
 
-    @property
-    def index_bytes(self) -> int:
-        """The size of the offset index; 0 while it is not in memory, as for closed segments."""
-        return 0 if self._index is None else len(self._index) * OFFSET_ENTRY_BYTES
-
     def read(
         self,
         offset: int,
@@ -256,16 +287,13 @@ class Segment:
         """
         self.was_read = True
         stop = self._intact_until(offset) if self.damage else self.size
-        expected, position = offset, self._cursors.get(offset, -1)
+        expected, (position, crc_sum) = offset, self._cursors.get(offset, (-1, None))
         if position < 0:
             expected, position = self.locate(offset, reads)
         length = max(0, min(max(max_bytes, HEADER_BYTES), READ_BYTES_MAX, stop - position))
-        crcs = [] if self._index is None else self._index.crcs_around(position, position + length)
-        # An earlier entry ties the batches to this log, too. Known damage at the start explains another first CRC.
-        has_entry = crcs and crcs[0][0] <= position and crcs[0][1] != UNKNOWN_CRC
-        fingerprint = None if has_entry or (self.damage and not self.damage[0].position) else self.fingerprint
         first_max = stop - position if min_one else min(max_bytes, stop - position)
-        chunk = self._from_cache(reads, position, partial(_read_chunk, position, length, first_max, fingerprint, crcs))
+        evidence = self._evidence(position, crc_sum, position + length, stop)
+        chunk = self._from_cache(reads, position, partial(_read_chunk, position, length, first_max, evidence))
         used, following, damaged = whole_batches(
             chunk,
             end_offset=end_offset,
@@ -282,8 +310,25 @@ class Segment:
             return _EMPTY
         if len(self._cursors) >= _CURSORS_MAX and following not in self._cursors:
             del self._cursors[next(iter(self._cursors))]
-        self._cursors[following] = position + used
+        crc_sum = evidence.sum_at(position + used, chunk, position) if isinstance(evidence, Sums) else None
+        self._cursors[following] = position + used, crc_sum
         return chunk[:used]
+
+    def _evidence(self, position: int, crc_sum: int | None, end: int, stop: int) -> Evidence:
+        """Return what ties the bytes [position, end) to this log. Damage or the segment's end is at `stop`.
+
+        `crc_sum` is the sum at `position`, if it is known. With a long index interval, the way to the next sums would
+        cost each read too much.
+        """
+        index = self._index
+        if index is not None and self.crc_total >= 0 and self._interval <= SUM_STEP_BYTES:
+            last = index.sum_from(end) or (self.size, self.crc_total & CRC_MASK)
+            if last[0] <= stop:
+                return Sums(*(index.sum_until(position) if crc_sum is None else (position, crc_sum)), *last)
+        crcs = [] if index is None else index.crcs_around(position, end)
+        # An earlier entry ties the batches to this log, too. Known damage at the start explains another first CRC.
+        has_entry = crcs and crcs[0][0] <= position and crcs[0][1] != UNKNOWN_CRC
+        return Crcs(crcs, None if has_entry or (self.damage and not self.damage[0].position) else self.fingerprint)
 
     def _from_cache(self, reads: DiskReads, key: Hashable, job: Callable[[ReadAt], T]) -> T:
         try:
@@ -344,17 +389,19 @@ class Segment:
             fingerprint=self.fingerprint,
             # The index of a damaged segment lacks the replaced batches.
             crc_index=self._index.copy() if self._index and not self.damage else None,
+            crc_sum=self.crc_sum,
         )
 
     def check(self, read: ReadAt, span: Span) -> CheckResults:
         """Check the file, with the help of the saved offset index. This may run in a thread. Raises OSError."""
-        lacks_crcs = span.crc_index is None and span.end_offset is not None
-        saved = index_files.load(self.disk, self.stem, self.base_offset) if span.gaps or lacks_crcs else None
-        if saved is not None and saved.end_offset >= (span.end_offset or 0):
-            if span.gaps and saved.offsets.knows_gaps:
-                span = span._replace(offset_index=saved.offsets)
-            if lacks_crcs:
-                span = span._replace(crc_index=saved.offsets)
+        saved = index_files.load(self.disk, self.stem, self.base_offset) if span.gaps else None
+        if saved is not None and saved.end_offset >= (span.end_offset or 0) and saved.offsets.knows_gaps:
+            span = span._replace(offset_index=saved.offsets)
+        # No position of a file gets a second batch, so an index of a shorter or longer segment is right, too.
+        load_crcs = partial(index_files.load_crcs, self.disk, self.stem, self.base_offset, span.crc_sum)
+        if span.crc_index is None and (crcs := load_crcs()):
+            sums = [known for known in (span.crc_sum, crcs.crc_sum) if known and known.position <= span.stop]
+            span = span._replace(crc_index=crcs.offsets, crc_sum=max(sums, default=None))
         yield from SegmentCheck(read, span).results()
 
     def only_intact(self, results: CheckResults) -> Iterator[IntactBatch]:
@@ -369,10 +416,12 @@ class Segment:
         """Yield the batches and the known damage from `offset` on. Raises LogDamagedError for other damage, OSError."""
         offset, position = self.locate(offset, reads=BLOCKING)
         end = DamagedRange(self.end_offset, self.end_offset, self.size, self.size, "")
+        # A thread has its own `read`, and the log may be truncated meanwhile.
+        index, end_sum = self.index if read is None else self.index.copy(), self._end_sum
         for damaged in (*self.unusable, end):
             if damaged.start_offset >= offset:
-                span = Span(offset, damaged.start_offset, position, damaged.position, self.name.gaps, self.index)
-                span = span._replace(fingerprint=self.fingerprint)
+                span = Span(offset, damaged.start_offset, position, damaged.position, self.name.gaps, index)
+                span = span._replace(fingerprint=self.fingerprint, crc_index=index, crc_sum=end_sum)
                 yield from self.only_intact(SegmentCheck(read or self.file.read, span).results())
                 if damaged is not end:
                     yield damaged
@@ -385,22 +434,28 @@ class Segment:
         If compaction has left gaps, the end is that batch's, so that a segment always ends with a batch. Raises
         LogDamagedError, OSError.
         """
-        # A truncation removes index entries, which may be the only sign that the batches before them were replaced.
-        position = self.index.floor(offset - 1)[1]
-        if any(has_other_batch(self.file.read, *entry) for entry in self.index.crcs_around(position, position + 1)):
-            raise self._damaged(f"a batch near offset {offset} was replaced with another one")
+        return self._truncated(offset)[:2]
+
+    def _truncated(self, offset: int) -> tuple[int, int, int]:
+        """Return the truncation point, and the sum of the CRCs before it.
+
+        This compares the batches with the index entries that a truncation removes, which may be the only sign that
+        they were replaced.
+        """
         # Start from a batch that certainly ends before `offset`, if there is one.
-        end = self.index.floor(self.index.floor(offset)[0] - 1)[0]
+        end, total = self.index.floor(self.index.floor(offset)[0] - 1)[0], 0
         for result in self.batches(end):
             if isinstance(result, DamagedRange):
                 if offset < result.end_offset:
-                    return offset, result.stop if offset > result.start_offset else result.position
+                    return offset, result.stop if offset > result.start_offset else result.position, total
                 end = result.end_offset
             elif result.header.last_offset >= offset:
-                return end, result.position
+                return end, result.position, total
             else:
+                known = self.index.sum_until(result.position)
+                total = (known.value if known.position == result.position else total) + summand_of(result.header)
                 end = result.header.next_offset
-        return end, self.size
+        return end, self.size, total
 
     def rescan(self, read: ReadAt, span: Span) -> Steps[DamagedRange | None]:
         """Rebuild end, indexes, timestamps and `damage` from the file. Raises OSError.
@@ -412,6 +467,7 @@ class Segment:
         self._transactions, self.has_transactions, self.damage, self.is_checked = None, False, [], True
         self.size, self.end_offset, self._indexed_position = 0, self.base_offset, 0
         self.max_timestamp = self.max_timestamp_offset = -1
+        self.index_bytes, self.crc_total, self._expected_sum = 0, 0, span.crc_sum
         for result in self.check(read, span):
             if isinstance(result, IntactBatch):
                 position, header, data = result
@@ -452,6 +508,7 @@ class Segment:
     def take_over(self, twin: "Segment") -> None:
         """Continue with the damage that a twin's `rescan` has found, and with its indexes."""
         assert twin.end_offset == self.end_offset, (self.path, twin.end_offset, self.end_offset)
+        self._expected_sum, self.crc_total = self.crc_sum, twin.crc_total
         self._index, self._times, self._transactions = twin.index, twin.times, twin.transactions(reads=BLOCKING)
         self.size, self.damage, self.has_transactions = twin.size, twin.damage, twin.has_transactions
         self.max_timestamp, self.max_timestamp_offset = twin.max_timestamp, twin.max_timestamp_offset
@@ -465,7 +522,8 @@ class Segment:
         LogDamagedError, OSError.
         """
         transactions = self.transactions(reads=BLOCKING)
-        self.end_offset, self.size = self.truncation_point(offset)
+        self.end_offset, self.size, total = self._truncated(offset)
+        self.crc_total = total if self.index.has_crcs else _UNKNOWN_TOTAL
         self.is_checked = False
         if self.has_transactions:
             self.has_side_files = False
@@ -509,7 +567,7 @@ class Segment:
             self.times.append(self.max_timestamp, self.max_timestamp_offset)
         transactions = self.transactions(reads=BLOCKING) if self.has_transactions else None
         indexes = SavedIndexes(self.size, self.end_offset, self.last_append_ms, self.index, self.times, transactions)
-        await index_files.save(self.disk, self.stem, indexes)
+        await index_files.save(self.disk, self.stem, indexes._replace(crc_sum=self.crc_sum))
 
     def release_indexes(self) -> None:
         """Release the indexes from memory; they are loaded from their files when needed."""
@@ -519,7 +577,9 @@ class Segment:
 
     def use_saved(self, saved: SavedIndexes) -> None:
         """Take end, size and indexes from the index files."""
-        self.size, self.end_offset, self.last_append_ms, self._index, self._times, self._transactions = saved
+        self.size, self.end_offset, self.last_append_ms, self._index, self._times, self._transactions = saved[:6]
+        self.index_bytes = len(saved.offsets) * OFFSET_ENTRY_BYTES
+        self.crc_total = _UNKNOWN_TOTAL if saved.crc_sum is None else saved.crc_sum.value
         self.has_transactions = saved.transactions is not None
         self.max_timestamp, self.max_timestamp_offset = saved.times.last or (-1, -1)
         self._indexed_position = saved.offsets.floor(self.end_offset)[1]
@@ -527,16 +587,18 @@ class Segment:
     def load_indexes(self, reads: DiskReads) -> None:
         """Load or rebuild the offset and time indexes if they were released. Raises LogDamagedError, OSError."""
         if self._index is None:
-            self._index, self._times, are_saved = reads.from_thread(self, "index", partial(self._indexes, self.span()))
+            load = partial(self._indexes, self.span())
+            self._index, self._times, self.crc_total, are_saved = reads.from_thread(self, "index", load)
             self.has_side_files = self.has_side_files and are_saved
 
-    def _indexes(self, span: Span) -> tuple[OffsetIndex, TimeIndex, bool]:
+    def _indexes(self, span: Span) -> tuple[OffsetIndex, TimeIndex, int, bool]:
         saved = index_files.load(self.disk, self.stem, self.base_offset)
-        is_current = saved is not None and (saved.end_offset, saved.size) == (span.end_offset, span.stop)
+        expected = span.end_offset, span.stop, span.crc_sum
+        is_current = saved is not None and (saved.end_offset, saved.size, saved.crc_sum) == expected
         if saved is not None and is_current and (saved.offsets.knows_gaps or not span.gaps):
-            return saved.offsets, saved.times, True
+            return saved.offsets, saved.times, self.crc_total, True
         rebuilt = self._rebuilt(span)
-        return rebuilt.index, rebuilt.times, False
+        return rebuilt.index, rebuilt.times, rebuilt.crc_total, False
 
     def _rebuilt(self, span: Span) -> "Segment":
         twin = self.twin()
@@ -546,24 +608,11 @@ class Segment:
         return twin
 
 
-def _read_chunk(
-    position: int,
-    length: int,
-    first_max: int,
-    fingerprint: Fingerprint | None,
-    crcs: list[tuple[int, int]],
-    read: ReadAt,
-) -> memoryview:
-    """Read `length` bytes, or a larger first batch of up to `first_max`. `crcs` are the index entries around them."""
+def _read_chunk(position: int, length: int, first_max: int, evidence: Evidence, read: ReadAt) -> memoryview:
+    """Read `length` bytes, or a larger first batch of up to `first_max`. Raises CorruptBatchError, OSError."""
     chunk = read(position, length)
     first = batch_size(chunk) if len(chunk) >= HEADER_BYTES else 0
     if len(chunk) < first <= first_max:
         chunk = read(position, first)
-    if fingerprint is not None and not fingerprint.matches_start(read):
-        raise CorruptBatchError("its first batch has changed")
-    last_header = position + len(chunk) - HEADER_BYTES
-    for at, crc in crcs:
-        matches = position <= at <= last_header and _crc_in(chunk, at - position)[0] == crc
-        if not matches and has_other_batch(read, at, crc):
-            raise CorruptBatchError(f"the batch at byte {at} was replaced with another one")
+    evidence.compare(read, chunk, position)
     return chunk

@@ -6,9 +6,9 @@ leader epochs. Where the index or the epochs are unknown, only the order can be 
 file of valid batches is the one that the log has written.
 
 A misdirected write puts valid batches of another log into the file. If it replaces a batch whose CRC is in the offset
-index, the batches around that one are damaged, up to the next damage or the next entry that matches. It may also tear a
-batch at each end. So the batches between the first and the last damage of a segment are *distrusted*: they count as
-damaged.
+index, the batches around that one are damaged, up to the next damage or the next entry that matches. The same holds for
+valid batches that do not add up to the next `CrcSum`. Such a write may also tear a batch at each end. So the batches
+between the first and the last damage of a segment are *distrusted*: they count as damaged.
 """
 
 import errno
@@ -20,14 +20,23 @@ from crc32c import crc32c
 
 from ottla.records.batch import CRC_AT, CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, batch_without_records, parse_header
 from ottla.records.errors import CorruptBatchError
-from ottla.storage.batch_scan import MAGIC_AT, SCAN_BYTES
+from ottla.storage.batch_scan import MAGIC_AT, SCAN_BYTES, sum_crcs
 from ottla.storage.disk import ReadAt
-from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX, UNKNOWN_CRC, OffsetIndex
+from ottla.storage.indexes.offset_index import (
+    CRC_MASK,
+    RELATIVE_OFFSET_MAX,
+    UNKNOWN_CRC,
+    CrcSum,
+    OffsetIndex,
+    summand_of,
+)
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH
 
 PAGE_BYTES = 4096
 MISDIRECTED_BYTES_MAX = 4 << 20
 """The assumed limit of one write to a device, and so of the distance between the two batches that it tears."""
+SUM_STEP_BYTES = 16 << 10
+"""The CRCs in so many bytes are summed at once."""
 UNREADABLE = "the disk cannot read it"
 NO_BYTES = "the file ends too early"
 REPLACED = "it was replaced with other records"
@@ -78,6 +87,8 @@ class Span(NamedTuple):
     fingerprint: Fingerprint | None = None
     crc_index: OffsetIndex | None = None
     """An index with the CRCs that the log has written."""
+    crc_sum: CrcSum | None = None
+    """The sum of the CRCs that the log has written up to some position."""
 
 
 class IntactBatch(NamedTuple):
@@ -182,6 +193,8 @@ class SegmentCheck:
             yield DamagedRange(span.start_offset, end_offset, span.position, span.stop, reason)
         elif span.crc_index is not None and span.crc_index.has_crcs:
             yield from self._without_replaced(span.crc_index)
+        elif span.crc_sum is not None:
+            yield from self._without_replaced(OffsetIndex(span.start_offset))
         else:
             yield from self._batches()
 
@@ -190,13 +203,18 @@ class SegmentCheck:
         span, held, is_replaced = self._span, deque[IntactBatch](), False
         done = span.start_offset, span.position  # Where the yielded results end.
         first_crc = UNKNOWN_CRC if span.fingerprint is None else span.fingerprint.first_crc
+        has_other_sum, reached = False, done
         for result in self._batches():
             if result is None:
                 yield None
                 continue
-            crc = index.crc_at(result.position) if result.position else first_crc
+            crc, reached = index.crc_at(result.position) if result.position else first_crc, result.end
+            if isinstance(result, DamagedRange):
+                has_other_sum = False
+            elif crc != UNKNOWN_CRC or not result.position:
+                has_other_sum = yield from self._has_other_sum(index, result)
             if isinstance(result, IntactBatch) and crc != result.header.crc:
-                is_replaced = is_replaced or crc != UNKNOWN_CRC
+                is_replaced = is_replaced or has_other_sum or crc != UNKNOWN_CRC
                 if not is_replaced:
                     held.append(result)
                     while held[0].position < result.position - MISDIRECTED_BYTES_MAX:
@@ -206,12 +224,42 @@ class SegmentCheck:
             else:
                 start = result.header.base_offset if isinstance(result, IntactBatch) else result.start_offset
                 yield from [DamagedRange(done[0], start, done[1], result.position, REPLACED)] if is_replaced else held
-                yield result
-                held, is_replaced, done = deque(), False, result.end
+                # The entry confirms the CRC of its batch, but the other sum may be due to its leader epoch.
+                held, is_replaced = deque(), has_other_sum and span.epoch_at(start) == UNDEFINED_EPOCH
+                done = (start, result.position) if is_replaced else result.end
+                if not is_replaced:
+                    yield result
         if held and not is_replaced:
             is_replaced = yield from self._is_followed_by_replaced(index, *held[-1].end)
-        assert span.end_offset is not None, "only a segment with a known end has CRCs"
-        yield from [DamagedRange(done[0], span.end_offset, done[1], span.stop, REPLACED)] if is_replaced else held
+        end_offset = reached[0] if span.end_offset is None else span.end_offset
+        yield from [DamagedRange(done[0], end_offset, done[1], span.stop, REPLACED)] if is_replaced else held
+
+    def _has_other_sum(self, index: OffsetIndex, first: IntactBatch) -> Generator[None, None, bool]:
+        """Return whether the batches from `first` to the next known sum are valid, but not those that the log wrote."""
+        span, start = self._span, index.sum_until(first.position)
+        later = (index.sum_from(first.position + 1), span.crc_sum)
+        end = next((known for known in later if known and first.position < known.position <= span.stop), None)
+        if end is None or start.position != first.position:
+            return False
+        position, total = first.end[1], start.value + summand_of(first.header)
+        while position < end.position:
+            chunk = self._bytes(position, min(end.position - position, SUM_STEP_BYTES))
+            reached, crcs = sum_crcs(chunk or memoryview(b""), position, position, end.position)
+            if reached == position:
+                return False
+            position, total = reached, total + crcs
+            yield
+        if position != end.position or total & CRC_MASK == end.value:
+            return False
+        # An invalid batch explains the difference, and casts no doubt on its neighbours.
+        between = Span(
+            first.header.base_offset, None, first.position, end.position, span.gaps, span.offset_index, span.epoch_at
+        )
+        for result in SegmentCheck(self._read, between).results():
+            if isinstance(result, DamagedRange):
+                return False
+            yield
+        return True
 
     def _is_followed_by_replaced(self, index: OffsetIndex, offset: int, position: int) -> Generator[None, None, bool]:
         """Return whether truncated batches continue the span without damage up to an index entry that was replaced."""

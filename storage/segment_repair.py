@@ -6,6 +6,7 @@ from ottla.records.batch import HEADER_BYTES, BatchHeader, batch_without_records
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import DiskFile
 from ottla.storage.errors import UnusableCopyError
+from ottla.storage.indexes.offset_index import CRC_MASK, CrcSum, summand_of
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
 from ottla.storage.segment_check import DamagedRange, IntactBatch, placeholder
 from ottla.storage.work_steps import Steps
@@ -27,6 +28,12 @@ class RepairedFile:
         self.has_gaps = False
         self.invalid_bytes = 0
         """The size of what `keep_damaged` has written."""
+        self._crc_total = 0
+
+    @property
+    def crc_sum(self) -> CrcSum:
+        """Identifies the valid batches that were written."""
+        return CrcSum(self._file.size, self._crc_total & CRC_MASK)
 
     def _append(self, header: BatchHeader, data: Buffer) -> None:
         if header.base_offset < self._end_offset or header.partition_leader_epoch < self._epoch:
@@ -37,6 +44,7 @@ class RepairedFile:
         if self._file.size + len(data) > POSITION_MAX:
             raise UnusableCopyError(f"{self._file.path}: the missing records do not fit into one segment")
         self._file.append(data)
+        self._crc_total += summand_of(header)
         self.has_gaps = self.has_gaps or header.base_offset > self._end_offset
         self._end_offset, self._epoch = header.next_offset, header.partition_leader_epoch
 

@@ -6,12 +6,11 @@
 from typing import NamedTuple
 
 import msgspec
-from crc32c import crc32c
 
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError
-from ottla.storage.indexes.offset_index import OffsetIndex
+from ottla.storage.indexes.offset_index import CrcSum, OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 from ottla.storage.indexes.transaction_index import TransactionIndex
 
@@ -19,6 +18,18 @@ INDEX_VERSION = 1
 WITH_TRANSACTIONS = 2
 """The version of the offset index of a segment that also needs a transaction index."""
 _transactions_decoder = msgspec.msgpack.Decoder(tuple[int, TransactionIndex])
+
+
+class _CrcFile(msgspec.Struct, array_like=True):
+    """The content of a `.crcindex` file."""
+
+    offsets: bytes
+    """The content of the `.index` file that it belongs to."""
+    crcs: bytes
+    crc_sum: CrcSum
+
+
+_crcs_decoder = msgspec.msgpack.Decoder(_CrcFile)
 
 
 class SavedIndexes(NamedTuple):
@@ -30,6 +41,15 @@ class SavedIndexes(NamedTuple):
     offsets: OffsetIndex
     times: TimeIndex
     transactions: TransactionIndex | None
+    crc_sum: CrcSum | None = None
+    """That of all these bytes; None if the offset index has no CRCs."""
+
+
+class SavedCrcs(NamedTuple):
+    """An offset index with CRCs, and the sum at the end of its bytes."""
+
+    offsets: OffsetIndex
+    crc_sum: CrcSum
 
 
 async def save(disk: Disk, stem: str, indexes: SavedIndexes) -> None:
@@ -40,8 +60,8 @@ async def save(disk: Disk, stem: str, indexes: SavedIndexes) -> None:
     if indexes.transactions is not None:
         version, transactions = WITH_TRANSACTIONS, msgspec.msgpack.encode((indexes.size, indexes.transactions))
         await disk.write_atomic(f"{stem}.txnindex", checkpoint.encode(transactions, INDEX_VERSION))
-    if indexes.offsets.has_crcs:
-        crcs = crc32c(offsets).to_bytes(4, "big") + indexes.offsets.encode_crcs()
+    if indexes.crc_sum is not None:
+        crcs = msgspec.msgpack.encode(_CrcFile(offsets, indexes.offsets.encode_crcs(), indexes.crc_sum))
         await disk.write_atomic(f"{stem}.crcindex", checkpoint.encode(crcs, INDEX_VERSION))
     await disk.write_atomic(f"{stem}.index", checkpoint.encode(offsets, version))
     await disk.write_atomic(f"{stem}.timeindex", checkpoint.encode(times, INDEX_VERSION))
@@ -57,27 +77,49 @@ def load(disk: Disk, stem: str, base_offset: int) -> SavedIndexes | None:
         transactions = load_transactions(disk, stem, size) if offsets[0] == WITH_TRANSACTIONS else None
         if times[0] != INDEX_VERSION or not (offsets[0] == INDEX_VERSION or transactions):
             return None
+        crcs = _read_crcs(disk, stem)
+        if crcs is not None and crcs.offsets != offsets[1]:
+            # Release 0.1.0 replaces an index, but not its CRCs.
+            crcs = None
         return SavedIndexes(
             size,
             int.from_bytes(offsets[1][8:16], "big"),
             int.from_bytes(times[1][:8], "big"),
-            OffsetIndex.decode(base_offset, offsets[1][16:], size, _load_crcs(disk, stem, offsets[1])),
+            OffsetIndex.decode(base_offset, offsets[1][16:], size, None if crcs is None else crcs.crcs),
             TimeIndex.decode(base_offset, times[1][8:]),
             transactions,
+            None if crcs is None else crcs.crc_sum,
         )
     except UnreadableFileError:
         return None
 
 
-def _load_crcs(disk: Disk, stem: str, offsets: bytes) -> bytes:
-    """Read the CRCs of this offset index, if there are any. Release 0.1.0 replaces an index, but not its CRCs."""
+def load_crcs(disk: Disk, stem: str, base_offset: int, crc_sum: CrcSum | None) -> SavedCrcs | None:
+    """Read the offset index with its CRCs, even if other index files are lost. `crc_sum` is the one that the log knows.
+
+    The file counts only if that sum or the `.index` file confirms it. A crash may leave it for a rewritten segment that
+    never got its name, and release 0.1.0 may then give that name to other batches.
+    """
+    crcs = _read_crcs(disk, stem)
+    if crcs is None or (crcs.crc_sum != crc_sum and crcs.offsets != _payload(disk, f"{stem}.index")):
+        return None
+    return SavedCrcs(OffsetIndex.decode(base_offset, crcs.offsets[16:], crcs.crc_sum.position, crcs.crcs), crcs.crc_sum)
+
+
+def _read_crcs(disk: Disk, stem: str) -> _CrcFile | None:
     try:
-        saved = checkpoint.read(disk, f"{stem}.crcindex")
+        return _crcs_decoder.decode(_payload(disk, f"{stem}.crcindex"))
+    except msgspec.DecodeError:
+        return None
+
+
+def _payload(disk: Disk, path: str) -> bytes:
+    """Read a file's payload, which is empty if the file is missing or damaged."""
+    try:
+        saved = checkpoint.read(disk, path)
     except UnreadableFileError:
         return b""
-    if saved is None or saved[0] != INDEX_VERSION or saved[1][:4] != crc32c(offsets).to_bytes(4, "big"):
-        return b""
-    return saved[1][4:]
+    return b"" if saved is None else saved[1]
 
 
 def load_transactions(disk: Disk, stem: str, size: int) -> TransactionIndex | None:

@@ -6,31 +6,53 @@ It is kept in memory and written when the segment is closed; if it is lost or da
 In a segment with gaps it also has an entry for the first batch and for each batch after a gap. So it determines all
 base offsets, which the CRC of a batch does not cover. Release 0.1.0 reads such an index, and writes one without them.
 
-An entry also has the CRC of its batch, which ties the batches around it to this log. The CRCs have a file of their own.
+An entry also has the CRC of its batch and the sum of the CRCs before it, which tie the batches to this log. They have a
+file of their own.
 """
 
 import sys
 from array import array
 from bisect import bisect_left, bisect_right
 from itertools import pairwise
+from typing import NamedTuple
 
+from ottla.records.batch import BatchHeader
 from ottla.storage.errors import UnreadableFileError
 
 ENTRY_BYTES = 8
 RELATIVE_OFFSET_MAX = 2**31 - 1
 UNKNOWN_CRC = 0
+CRC_MASK = 2**32 - 1
+
+
+class CrcSum(NamedTuple):
+    """Identifies the batches before a position of a segment: the low 32 bits of the sum of their CRCs.
+
+    Their leader epochs are added, too, because the CRCs do not cover them.
+    """
+
+    position: int
+    value: int
+
+
+def summand_of(header: BatchHeader) -> int:
+    """Return what a batch adds to a `CrcSum`."""
+    return header.crc + (header.partition_leader_epoch & CRC_MASK)
 
 
 class OffsetIndex:
     """The positions of some batches of a segment, with strictly increasing offsets and positions."""
 
-    __slots__ = ("_crcs", "_offsets", "_positions", "base_offset")
+    __slots__ = ("_crcs", "_offsets", "_positions", "_sums", "base_offset", "has_crcs")
 
     def __init__(self, base_offset: int) -> None:
         self.base_offset = base_offset
         self._offsets = array("I")
         self._positions = array("I")
         self._crcs = array("I")
+        self._sums = array("I")
+        self.has_crcs = True
+        """Whether the entries have CRCs and sums. Those of release 0.1.0 have none."""
 
     def __len__(self) -> int:
         return len(self._offsets)
@@ -39,16 +61,18 @@ class OffsetIndex:
         """Return (offset, position) of an entry."""
         return self._offsets[index] + self.base_offset, self._positions[index]
 
-    def append(self, offset: int, position: int, crc: int = UNKNOWN_CRC) -> None:
-        """Add the position of the batch that begins with `offset`."""
+    def append(self, offset: int, position: int, crc: int = UNKNOWN_CRC, crc_sum: int = 0) -> None:
+        """Add the position of the batch that begins with `offset`. `crc_sum` is that of the batches before it."""
         self._offsets.append(offset - self.base_offset)
         self._positions.append(position)
         self._crcs.append(crc)
+        self._sums.append(crc_sum & CRC_MASK)
 
     def copy(self) -> "OffsetIndex":
         """Return a copy that a thread can use while this index changes."""
         index = OffsetIndex(self.base_offset)
         index._offsets, index._positions, index._crcs = self._offsets[:], self._positions[:], self._crcs[:]
+        index._sums, index.has_crcs = self._sums[:], self.has_crcs
         return index
 
     def floor(self, offset: int) -> tuple[int, int]:
@@ -83,10 +107,15 @@ class OffsetIndex:
         pairs = zip(self._positions[entries], self._offsets[entries], strict=True)
         return {at - position: relative + self.base_offset for at, relative in pairs}
 
-    @property
-    def has_crcs(self) -> bool:
-        """Whether an entry has a CRC. Those of release 0.1.0 have none."""
-        return any(self._crcs)
+    def sum_until(self, position: int) -> CrcSum:
+        """Return the sum of the last entry at or before `position`, or that of the segment's start."""
+        index = bisect_right(self._positions, position) - 1
+        return CrcSum(self._positions[index], self._sums[index]) if index >= 0 else CrcSum(0, 0)
+
+    def sum_from(self, position: int) -> CrcSum | None:
+        """Return the sum of the first entry at or after `position`."""
+        index = bisect_left(self._positions, position)
+        return CrcSum(self._positions[index], self._sums[index]) if index < len(self._positions) else None
 
     def crc_at(self, position: int) -> int:
         """Return the CRC of the batch at `position`, or UNKNOWN_CRC if it has no entry."""
@@ -106,7 +135,7 @@ class OffsetIndex:
         """Remove the entries of batches that begin at or after `offset`."""
         relative = offset - self.base_offset
         keep = bisect_right(self._offsets, relative - 1) if relative > 0 else 0
-        del self._offsets[keep:], self._positions[keep:], self._crcs[keep:]
+        del self._offsets[keep:], self._positions[keep:], self._crcs[keep:], self._sums[keep:]
 
     def encode(self) -> bytes:
         """Encode the index in Kafka's format: big-endian pairs."""
@@ -115,18 +144,19 @@ class OffsetIndex:
         return _big_endian(pairs).tobytes()
 
     def encode_crcs(self) -> bytes:
-        """Encode the CRCs of the entries."""
-        return _big_endian(self._crcs[:]).tobytes()
+        """Encode the CRCs of the entries, and then their sums."""
+        return _big_endian(self._crcs + self._sums).tobytes()
 
     @classmethod
-    def decode(cls, base_offset: int, data: bytes, segment_bytes: int, crcs: bytes = b"") -> "OffsetIndex":
+    def decode(cls, base_offset: int, data: bytes, segment_bytes: int, crcs: bytes | None = None) -> "OffsetIndex":
         """Decode an index. Raises UnreadableFileError if it can't belong to a segment of this size."""
         if len(data) % ENTRY_BYTES:
             raise UnreadableFileError(f"offset index of {len(data)} bytes has an incomplete entry")
         pairs = _big_endian(array("I", data))
         index = cls(base_offset)
         index._offsets, index._positions = pairs[0::2], pairs[1::2]
-        index._crcs = _big_endian(array("I", crcs or bytes(len(data) // 2)))
+        columns = _big_endian(array("I", crcs or bytes(len(data))))
+        index._crcs, index._sums, index.has_crcs = columns[: len(index)], columns[len(index) :], crcs is not None
         if not _rising(index._offsets) or not _rising(index._positions):
             raise UnreadableFileError("offset index is not increasing")
         if index._positions and index._positions[-1] >= segment_bytes:

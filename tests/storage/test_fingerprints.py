@@ -8,6 +8,7 @@ from ottla.lab.disk import SimDisk
 from ottla.records.batch import iter_headers
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
+from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch
 from tests.support.log_repair import (
@@ -61,6 +62,16 @@ async def test_a_segment_of_another_log_is_not_read_if_its_index_has_no_crcs() -
     await overwrite(log, 1)
     await log.disk.remove(f"{log.segments[1].stem}.crcindex")
     assert unreadable_offsets(restart(log), intact) == list(range(5, 10))
+
+
+async def test_a_segment_of_another_log_is_not_read_if_its_index_has_no_entries() -> None:
+    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", LogConfig(index_interval_bytes=1 << 20), now_ms=NOW_MS)
+    for offset in range(5):
+        log.append_as_leader(batch(b"%02d" % offset), 1, NOW_MS)
+    await log.checkpoint()
+    await overwrite(log, 0)
+    with pytest.raises(LogDamagedError):
+        log.read(3, 1000, end_offset=5, reads=BLOCKING)
 
 
 async def test_an_active_segment_of_another_log_is_a_lost_end() -> None:

@@ -2,20 +2,26 @@
 
 import asyncio
 import random
+from collections.abc import AsyncIterator
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import CRC_AT
+from ottla.storage import log_checkpoint
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.indexes.index_files import SavedIndexes
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.log_config import LogConfig
+from ottla.storage.log_repair import CopiedBatches
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX
+from ottla.storage.segment_files import REWRITTEN_FILE
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of
 from tests.support.log_repair import assert_equal, copies_from, disk_of, repair, restart, scrub, unreadable_offsets
+from tests.support.seeds import seeds
 
 pytestmark = pytest.mark.virtual_time
 
@@ -149,14 +155,18 @@ async def after_write(write: str, state: str) -> tuple[PartitionLog, PartitionLo
         log.append_as_follower(b"".join(data for _, _, data in batches_of(intact)))
     if state == "read":
         assert not unreadable_offsets(log, intact)
-    if state == "closed":
+    if state in ("closed", "long interval"):
         state_of(log).roll(NOW_MS)
     await log.checkpoint()
     await overwrite(log, *WRITES[write])
+    if state == "long interval":
+        # Reads then compare only the CRCs of the entries.
+        state_of(log).reconfigure(LogConfig(index_interval_bytes=1 << 20))
+        return intact, restart(log)
     return intact, restart(log) if state == "closed" else log
 
 
-@pytest.mark.parametrize("state", ["written", "copied", "read", "closed"])
+@pytest.mark.parametrize("state", ["written", "copied", "read", "closed", "long interval"])
 @pytest.mark.parametrize("write", WRITES)
 async def test_no_read_returns_a_batch_of_the_write(write: str, state: str) -> None:
     intact, log = await after_write(write, state)
@@ -231,10 +241,12 @@ async def test_the_crcs_of_another_offset_index_are_not_used() -> None:
     assert await scrub(restart(log)) == []
 
 
-async def test_the_crcs_of_a_lost_end_are_not_used_for_new_batches() -> None:
+@pytest.mark.parametrize("lost", ["snapshot", "timeindex"])
+async def test_the_crcs_of_a_lost_end_are_not_used_for_new_batches(lost: str) -> None:
     log = await log_of(20)
     disk, segment = disk_of(log), log.segments[0]
     await segment.save_indexes()
+    await disk.remove(f"{segment.stem}.{lost}")
     disk.overwrite(segment.path, disk.files()[segment.path][: 8 * SIZE])
     log = restart(log)
     for _ in range(12):
@@ -242,3 +254,234 @@ async def test_the_crcs_of_a_lost_end_are_not_used_for_new_batches() -> None:
     state_of(log).roll(NOW_MS)
     await flush(log)
     assert await scrub(restart(log)) == []
+
+
+async def stop_and_start(log: PartitionLog, *, clean: bool) -> PartitionLog:
+    if not clean:
+        return restart(log)
+    await log.close()
+    return PartitionLog.open(log.disk, "t-0", log.config, clean=True, now_ms=NOW_MS, repairable=True)
+
+
+@pytest.mark.parametrize("clean", [False, True])
+@pytest.mark.parametrize("write", [(7, 33), (7, 8), (48, 49)])
+async def test_a_start_does_not_adopt_a_write_into_the_newest_segment(write: tuple[int, int], clean: bool) -> None:
+    intact, log = await log_of(50), await log_of(50)
+    await log.checkpoint()
+    await overwrite(log, *write)
+    for _ in range(2):
+        log = await stop_and_start(log, clean=clean)
+        assert unreadable_offsets(log, intact) == list(range(1, 50))
+        await log.checkpoint()
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
+async def test_a_log_whose_newest_batches_were_replaced_keeps_its_end_and_accepts_more() -> None:
+    intact, log = await log_of(33), await log_of(20)
+    batches = [data for _, _, data in batches_of(intact)]
+    await log.checkpoint()
+    log.append_as_follower(b"".join(batches[20:30]))
+    await flush(log)
+    await overwrite(log, 7, 9)
+    log = restart(log)
+    assert (log.log_end_offset, log.lost_end) == (30, False)
+    log.append_as_follower(b"".join(batches[30:]))
+    assert unreadable_offsets(log, intact) == list(range(1, 30))
+
+
+@pytest.mark.parametrize("write", ["tears the first", "tears the last", "tears none"])
+async def test_a_start_compares_the_newest_segment_with_the_index_of_an_earlier_stop(write: str) -> None:
+    intact, log = await log_of(60), await log_of(50)
+    await log.segments[0].save_indexes()
+    log.append_as_follower(b"".join(data for _, _, data in batches_of(intact)[50:]))
+    await flush(log)
+    await overwrite(log, *WRITES[write])
+    for _ in range(2):
+        log = restart(log)
+        assert 20 in unreadable_offsets(log, intact)
+        await log.checkpoint()
+    await repair(log, copies_from(intact))
+    assert_equal(restart(log), intact)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    ("lost", "write", "damaged"),
+    [
+        (["index"], "tears the first", range(7, 35)),
+        (["timeindex"], "tears the last", range(6, 33)),
+        (["crcindex"], "tears none", range(1, 50)),
+        (["index", "timeindex", "crcindex"], "tears none", range(1, 50)),
+    ],
+)
+async def test_a_rebuilt_index_does_not_adopt_the_write(
+    lost: list[str], write: str, damaged: range, restarts: bool
+) -> None:
+    intact, log = await after_write(write, "closed")
+    for suffix in lost:
+        await log.disk.remove(f"{log.segments[0].stem}.{suffix}")
+    log = restart(log) if restarts else log
+    for _ in range(2):
+        assert set(damaged) <= set(unreadable_offsets(log, intact))
+        assert await scrub(log) == [damaged]
+        log = restart(log)
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
+@pytest.mark.parametrize("state", ["written", "closed", "truncated"])
+@pytest.mark.parametrize(("offset", "damaged"), [(2, range(1, 5)), (7, range(6, 10)), (46, range(46, 48))])
+async def test_a_write_between_two_index_entries_is_damage(offset: int, damaged: range, state: str) -> None:
+    intact, log = await log_of(48), await log_of(60 if state == "truncated" else 48)
+    log.truncate_to(48)
+    if state == "closed":
+        state_of(log).roll(NOW_MS)
+    await log.checkpoint()
+    await overwrite(log, offset, offset + 1)
+    log = restart(log) if state == "closed" else log
+    assert offset in unreadable_offsets(log, intact)
+    for _ in range(2):
+        assert await scrub(log) == [damaged]
+        assert unreadable_offsets(log, intact) == list(damaged)
+        log = restart(log)
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
+@pytest.mark.parametrize("lag", [0, 1])
+async def test_a_reader_at_the_end_of_the_log_gets_no_batch_of_a_write(lag: int) -> None:
+    log = await log_of(lag)
+    for offset in range(8):
+        log.append_as_leader(batch(VALUE), 1, NOW_MS)
+        assert len(log.read(offset, 10 * SIZE, end_offset=offset + 1, reads=BLOCKING)) == SIZE
+    log.append_as_leader(batch(VALUE), 1, NOW_MS)
+    await flush(log)
+    await overwrite(log, 8, 9)
+    with pytest.raises(LogDamagedError):
+        log.read(8, 10 * SIZE, end_offset=9, reads=BLOCKING)
+
+
+async def test_a_truncation_does_not_adopt_a_write_between_two_index_entries() -> None:
+    log = await log_of(20)
+    await overwrite(log, 7, 8)
+    with pytest.raises(LogDamagedError):
+        log.truncate_to(9)
+    await scrub(log)
+    log.truncate_to(9)
+    await log.checkpoint()
+    assert await scrub(restart(log)) == [range(6, 9)]
+
+
+async def test_a_repair_does_not_adopt_a_write_after_the_check() -> None:
+    intact, log = await log_of(50), await log_of(50)
+    disk_of(log).flip_bit(log.segments[0].path, 100)
+    await scrub(log)
+    await overwrite(log, 22, 23)
+    with pytest.raises(LogDamagedError):
+        await log.repair.repair_segment(0, copies_from(intact), 0)
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
+async def test_a_repair_does_not_adopt_a_write_into_its_new_file() -> None:
+    intact, log = await log_of(50), await log_of(50)
+
+    async def copies(offsets: range) -> AsyncIterator[CopiedBatches | range]:
+        foreign = batch(b"x" * len(VALUE), base_offset=7, leader_epoch=1)
+        disk_of(log).patch(f"t-0/{REWRITTEN_FILE}", 7 * SIZE, foreign)
+        async for copy in copies_from(intact)(offsets):
+            yield copy
+
+    disk_of(log).flip_bit(log.segments[0].path, 40 * SIZE + 100)
+    with pytest.raises(LogDamagedError, match="the repaired copy"):
+        await repair(log, copies)
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
+async def test_the_crcs_of_other_batches_are_not_used_when_the_index_is_lost() -> None:
+    log, other = await log_of(20), await log_of(20, b"x" * len(VALUE))
+    for closed in log, other:
+        state_of(closed).roll(NOW_MS)
+        await closed.checkpoint()
+    stem = log.segments[0].stem
+    disk_of(log).overwrite(f"{stem}.crcindex", disk_of(other).files()[f"{stem}.crcindex"])
+    await log.disk.remove(f"{stem}.index")
+    assert await scrub(restart(log)) == []
+
+
+@pytest.mark.parametrize("offset", [18, 19, 20])
+async def test_a_changed_leader_epoch_is_damage_although_the_checkpoint_is_lost(offset: int) -> None:
+    """No later batch of the segment contradicts the epoch of its last one, which may have an index entry."""
+    intact, log = await log_of(offset + 1), await log_of(offset + 1)
+    state_of(log).roll(NOW_MS)
+    await log.checkpoint()
+    disk_of(log).flip_bit(log.segments[0].path, offset * SIZE + 15, 1)
+    await log.disk.remove("t-0/log.checkpoint")
+    log = restart(log)
+    assert offset in unreadable_offsets(log, intact)
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
+async def test_no_index_is_saved_for_batches_that_are_not_synced() -> None:
+    log = await log_of(20)
+    # The checkpoint syncs this file after the log.
+    state_of(log).files.lost_end.record_unsynced(0, 0, log.segments[0].file, 0)
+    disk_of(log).sync_seconds = (1, 1)
+    checkpoint = asyncio.create_task(log.checkpoint())
+    await asyncio.sleep(0.5)
+    log.append_as_leader(batch(VALUE), 1, NOW_MS)
+    state_of(log).roll(NOW_MS)
+    await checkpoint
+    segment = log.segments[0]
+    assert disk_of(log).durable_size(segment.path) == segment.size or not log.disk.exists(f"{segment.stem}.crcindex")
+
+
+async def test_batches_that_follow_those_of_the_first_release_have_sums() -> None:
+    intact, log = await log_of(30), await log_of(20)
+    await log.segments[0].save_indexes()
+    await log.close()
+    # Release 0.1.0 writes neither.
+    await log.disk.remove(f"{log.segments[0].stem}.crcindex")
+    saved = log_checkpoint.load(log.disk, "t-0")
+    assert saved is not None
+    await log_checkpoint.save(log.disk, "t-0", replace(saved, crc_sums={}, fingerprints={}))
+    log = PartitionLog.open(log.disk, "t-0", CONFIG, clean=True, now_ms=NOW_MS, repairable=True)
+    log.append_as_follower(b"".join(data for _, _, data in batches_of(intact)[20:]))
+    assert (await scrub(log), unreadable_offsets(log, intact)) == ([], [])
+    active = log.segments[-1]
+    disk_of(log).patch(active.path, active.size - SIZE, batch(b"x" * len(VALUE), base_offset=29, leader_epoch=1))
+    assert 29 in unreadable_offsets(log, intact)
+
+
+@pytest.mark.parametrize("seed", seeds(30))
+async def test_stale_sums_and_indexes_cause_no_alarm(seed: int) -> None:
+    """All batches have the same size, so that new ones take the positions of those that were truncated or lost."""
+    rng, config = random.Random(seed), LogConfig(index_interval_bytes=3 * SIZE, segment_bytes=20 * SIZE)
+    log, synced = PartitionLog.create(SimDisk(rng), "t-0", config, now_ms=NOW_MS), 0
+    await flush(log)
+    for _ in range(60):
+        for _ in range(rng.randrange(8)):
+            log.append_as_leader(batch(rng.randbytes(len(VALUE))), 1, NOW_MS)
+        match rng.choice(["truncate", "checkpoint", "save", "crash", "lose"]):
+            case "truncate":
+                log.truncate_to(max(0, log.log_end_offset - rng.randrange(12)))
+                synced = min(synced, log.log_end_offset)
+            case "checkpoint" | "save" as step:
+                await log.checkpoint()
+                synced = log.log_end_offset
+                if step == "save":
+                    await log.segments[-1].save_indexes()
+            case "crash":
+                log = restart(log)
+            case _:
+                suffix = rng.choice(["index", "timeindex", "crcindex"])
+                await log.disk.remove(f"{rng.choice(log.segments).stem}.{suffix}")
+        assert log.log_end_offset >= synced
+        batches_of(log)
+        # A torn write in truncated bytes makes their segment suspect.
+        await log.repair.check_segments(0)
+        assert (log.is_damaged, log.lost_end) == (False, False)
+    assert await scrub(log) == []
