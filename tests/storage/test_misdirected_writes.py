@@ -161,7 +161,7 @@ async def after_write(write: str, state: str) -> tuple[PartitionLog, PartitionLo
     await overwrite(log, *WRITES[write])
     if state == "long interval":
         # Reads then compare only the CRCs of the entries.
-        state_of(log).reconfigure(LogConfig(index_interval_bytes=1 << 20))
+        log.reconfigure(LogConfig(index_interval_bytes=1 << 20))
         return intact, restart(log)
     return intact, restart(log) if state == "closed" else log
 
