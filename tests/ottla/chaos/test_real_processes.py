@@ -139,3 +139,31 @@ def test_a_rolling_upgrade_starts_each_node_with_its_hook(cluster: LocalCluster,
     upgrade = command(tmp_path, "rolling-upgrade", 0.1, "--bootstrap", addresses, *hooks, "--yes", workload=workload)
     assert any(each.endswith("were not tested: publish.") for each in verdict_of(upgrade, 0)["warnings"])
     assert len(list(tmp_path.glob("new-*"))) == 3
+
+
+def test_a_service_with_transactions_passes_with_the_kafka_protocol_alone(
+    cluster: LocalCluster, tmp_path: Path
+) -> None:
+    (tmp_path / "test.toml").write_text(f"""
+        seconds = 4
+        faults = [{{ kinds = ["kill"], roles = ["app"] }}]
+        [app]
+        command = "cd {tmp_path} && {sys.executable} {Path(__file__).with_name("transactional_billing.py")}"
+        group = "billing"
+        session_timeout_seconds = 6
+        value = "$id"
+        results = {{ topic = "invoices", header = "order" }}
+        dead_letters = "orders.DLT"
+        promise = "exactly-once"
+        ordered = true
+    """)
+    arguments = [sys.executable, "-m", "ottla", "chaos", "run", f"{tmp_path}/test.toml", "--out", str(tmp_path)]
+    verdict = verdict_of([*arguments, "--json", "--yes", "--bootstrap", cluster.nodes[0].kafka], 0)
+    assert (verdict["checks"]["duplicate-effect"], verdict["checks"]["effect-order"]) == (0, 0)
+    pids = [file.stem for file in tmp_path.glob("*.pid")]
+    assert len(pids) >= 3
+    states = subprocess.run(["ps", "-o", "state=", "-p", ",".join(pids)], capture_output=True, text=True, check=False)
+    assert set(states.stdout.split()) <= {"Z"}
+    with Admin(cluster.bootstrap) as admin:
+        for topic in ("orders", "invoices", "orders.DLT"):
+            admin.delete_topic(topic)
