@@ -152,3 +152,10 @@ class OttlaError(Exception):
     def __str__(self) -> str:
         """Return the message, shortened if it is long."""
         return shortened(super().__str__())
+
+
+def first_error(error: BaseException) -> BaseException:
+    """Return an error without the exception groups of the task groups that it has passed."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error

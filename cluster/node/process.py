@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 from ottla.common.node_log import get_logger
-from ottla.errors import OttlaError
+from ottla.errors import OttlaError, first_error
 from ottla.storage.errors import REPLACE_DIRECTORY, LogDamagedError, UnreadableFileError
 
 if TYPE_CHECKING:
@@ -113,8 +113,7 @@ def run_configured_node(
 
 def exit_reason(error: BaseException) -> tuple[BaseException, str]:
     """Return the error that has ended a node, without its exception groups, and its message."""
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
+    error = first_error(error)
     reason = str(error) or type(error).__name__
     if isinstance(error, LogDamagedError | UnreadableFileError) and REPLACE_DIRECTORY not in reason:
         reason = f"{reason}. {REPLACE_DIRECTORY}"

@@ -28,7 +28,7 @@ from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.workload import TransactionClients
 from ottla.client.errors import ClientError
 from ottla.common.concurrency import run_uncancelled
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import ErrorCode, OttlaError, first_error
 from ottla.retries import topic_names
 
 START_TIMEOUT_S = 90.0
@@ -118,7 +118,7 @@ class ChaosRun:
             # A task of its own, awaited here: a failed TaskGroup may leave a cancellation request on its task.
             await asyncio.get_running_loop().create_task(self._run_phases())
         except* OttlaError as errors:
-            recorder.record(RunAborted(recorder.now(), str(errors.exceptions[0])))
+            recorder.record(RunAborted(recorder.now(), str(first_error(errors))))
         finally:
             await run_uncancelled(self._clean_up())
 

@@ -21,7 +21,7 @@ from rich.console import Console
 from ottla.cli.terminal import as_line, echo
 from ottla.client import cluster_view
 from ottla.client.errors import plain_reason
-from ottla.errors import OttlaError
+from ottla.errors import OttlaError, first_error
 
 T = TypeVar("T")
 
@@ -91,8 +91,7 @@ def guarded(work: Callable[[], T]) -> T:
 
 
 def _exit_for(error: BaseException) -> NoReturn:
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
+    error = first_error(error)
     if _is_interruption(error):
         raise typer.Exit(130)
     if _is_output_closed(error):

@@ -24,7 +24,7 @@ from ottla.common.concurrency import run_until_first_ends
 from ottla.common.node_log import get_logger
 from ottla.console_worker.forwarding import ForwardingChannels, PeerConnections
 from ottla.console_worker.operations import worker_operations
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import ErrorCode, OttlaError, first_error
 from ottla.kraft.metadata.errors import ResourceNotFoundError
 
 log = get_logger("console")
@@ -123,8 +123,7 @@ async def _wait_for_close(reader: asyncio.StreamReader) -> None:
 
 def _failure_of(error: BaseException) -> OperationFailure | None:
     """Return the error for the user; None for a bug."""
-    while isinstance(error, ExceptionGroup):
-        error = error.exceptions[0]
+    error = first_error(error)
     return OperationFailure(str(error), error.code, error.retriable) if isinstance(error, OttlaError) else None
 
 

@@ -43,6 +43,8 @@ BACKLOG_S = 0.25
 """Half of a burst must be left after this time, so that the rest outlasts the start of a fault."""
 SESSION_MARGIN_S = 3.0
 """A pause exceeds the session timeout by this time, in which the group rebalances."""
+DELAY_FACTOR = 1.5
+"""A missing result gets so much more time than the slowest one has needed."""
 WATCH_EVERY_S = 1.0
 EARLY_ENDS_MAX = 3
 LAST_LINES = 5
@@ -309,7 +311,9 @@ class ServiceUnderTest:
             since, committed = recorder.now(), {}
             if app.group and not app.input:
                 committed = await self._reader.committed(self._partitions[app.topics[0]])
-            await wait_while(partial(is_open, since), app.quiet_s, recorder)
+            # A service may commit at once, and publish its results only now and then.
+            usual_delay_s = DELAY_FACTOR * self.ledger.longest_wait_s if self.ledger.waiting else 0
+            await wait_while(partial(is_open, since), max(app.quiet_s, usual_delay_s), recorder)
             await self._topic_results.read_to_end(self._timeout_s)
             if self._query is not None:
                 await self._query.read_to_end(self._timeout_s)

@@ -41,6 +41,8 @@ class Ledger:
         """For each partition with inputs, the latest time at which an input was sent that has finished."""
         self.progress_at: dict[int, float] = {}
         """When an input of each partition last finished."""
+        self.longest_wait_s = 0.0
+        """The longest time from an input to its results, so far."""
 
     def add(self, event: HistoryEvent) -> None:
         """Take the next event, of any type."""
@@ -79,6 +81,7 @@ class Ledger:
         elif self.waiting.pop(input_id, None) or time == sent.time:
             self._newest_finished[sent.partition] = max(self._newest_finished[sent.partition], sent.start)
             self.progress_at[sent.partition] = time
+            self.longest_wait_s = max(self.longest_wait_s, time - sent.start)
 
     def partitions_behind(self, time: float) -> list[int]:
         """Return the partitions in which no input has finished that was sent at this time or later."""

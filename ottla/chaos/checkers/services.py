@@ -38,6 +38,10 @@ CAUSES = {
     ),
 }
 """The usual causes of each anomaly. The test cannot see which one applies."""
+CAUSES_OF_LOST_REQUESTS = (
+    "The service answers a request before its record is acknowledged.",
+    "The input command prints the id of a request that has failed, as `curl` without `-f` allows.",
+)
 PAST_TENSES = {"kill": "was killed", "pause": "was paused", "restart": "was restarted", "isolate": "was cut off"}
 LONGER_PAUSE_UNSEEN_S = 3.0
 """If a command showed results later than this, it had failed or hung."""
@@ -263,13 +267,14 @@ class ServiceChecker:
     def outcome(self, anomalies: Sequence[Anomaly]) -> ServiceOutcome:
         """Return the figures for the verdict."""
         finished = self._ledger.finished
+        causes = CAUSES | ({"unhandled": CAUSES_OF_LOST_REQUESTS + CAUSES["unhandled"]} if self._app.input else {})
         return ServiceOutcome(
             inputs=len(self._acknowledged),
             repeated=sum(1 for _ in self._repeated()),
             dead_letters=sum(sent.id in finished and finished[sent.id].is_dead_letter for sent in self._acknowledged),
             in_flight=self._in_flight(),
             pauses=self._pauses,
-            possible_causes={anomaly.name: CAUSES[anomaly.name] for anomaly in anomalies if anomaly.name in CAUSES},
+            possible_causes={anomaly.name: causes[anomaly.name] for anomaly in anomalies if anomaly.name in causes},
         )
 
 

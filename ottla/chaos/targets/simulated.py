@@ -27,7 +27,7 @@ from ottla.cluster.services.transactions.markers import WRITE_MARKERS
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.common.node_log import get_logger
-from ottla.errors import OttlaError
+from ottla.errors import OttlaError, first_error
 from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
@@ -182,8 +182,7 @@ class SimulatedTarget:
         for node in self.cluster.nodes:
             if (error := node.outcome()) is not None:
                 node.take_outcome()
-                while isinstance(error, BaseExceptionGroup):
-                    error = error.exceptions[0]
+                error = first_error(error)
                 log.error("a node has ended", node=node.node_id, error=str(error))
                 has_bad_disk = node.node_id in self.damaged or node.disk.failing is not None
                 if not has_bad_disk or not isinstance(error, OttlaError | OSError):

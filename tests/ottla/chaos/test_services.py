@@ -1,6 +1,7 @@
 """Whole tests of a service in virtual time: a simulated cluster, and instances that are tasks with classic mistakes."""
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Literal
@@ -49,6 +50,9 @@ class Billing:
         self._mistake, self._work_s, self._starts = mistake, work_s, 0
         self.task: asyncio.Task[None] | None = None
         self.payments = [b"old"]
+        self.publish_every_s = 0.0
+        """How often the command's view of the payments is renewed."""
+        self._view, self._view_at = b"", -math.inf
         self.is_database_up: Callable[[], bool] = lambda: True
 
     async def open(self, target: ChaosTarget) -> None:
@@ -106,11 +110,9 @@ class Billing:
 
     async def run_command(self, command: str, _service: str, _timeout_s: float) -> ShellResult:
         if command == "select":
-            return (
-                ShellResult(0, b"\n".join(self.payments), b"")
-                if self.is_database_up()
-                else ShellResult(2, b"", b"down")
-            )
+            if (now := asyncio.get_running_loop().time()) >= self._view_at + self.publish_every_s:
+                self._view, self._view_at = b"\n".join(self.payments), now
+            return ShellResult(0, self._view, b"") if self.is_database_up() else ShellResult(2, b"", b"down")
         if self.task is None:
             return ShellResult(7, b"", b"connection refused")
         order = command.split()[1].encode()
@@ -188,6 +190,19 @@ def test_missing_results_are_not_lost_if_their_command_fails() -> None:
     verdict = verdict_on(billing, RECORDS + TO_DATABASE + 'group = "billing"')
     assert verdict.result == "inconclusive"
     assert "the command for results ended with code 2: down" in verdict.explanation
+
+
+def test_a_command_that_prints_more_than_ids_ends_the_test() -> None:
+    billing = Billing()
+    billing.payments.append(b"(1 row)")
+    assert "has printed '(1 row)', which is not an id" in verdict_on(billing, RECORDS + TO_DATABASE).explanation
+
+
+def test_results_that_are_always_later_than_the_quiet_period_are_not_lost() -> None:
+    billing = Billing()
+    billing.publish_every_s = 9
+    verdict = verdict_on(billing, RECORDS + TO_DATABASE + 'group = "billing"')
+    assert verdict.result == "pass", verdict.explanation
 
 
 def test_an_interrupted_test_stops_its_instances_and_does_not_pass() -> None:
