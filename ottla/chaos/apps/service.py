@@ -40,7 +40,7 @@ FIRST_BURST = 20
 FIRST_RESULT_S = 2.0
 LOOK_EVERY_S = 0.02
 BACKLOG_S = 0.25
-"""Half of a burst must be left after this time, so that the rest outlasts the start of a fault."""
+"""Half of a burst must be left in each partition after this time, so that the rest outlasts the start of a fault."""
 SESSION_MARGIN_S = 3.0
 """A pause exceeds the session timeout by this time, in which the group rebalances."""
 DELAY_FACTOR = 1.5
@@ -241,7 +241,7 @@ class ServiceUnderTest:
                     while not self.ledger.has_finished_input_since(began):
                         await self._look_again(LOOK_EVERY_S)
             await self._look_again(BACKLOG_S)
-            if 2 * self._backlog(began) >= self._burst or self._burst >= self._input.burst_max:
+            if self.ledger.is_half_left(began, self._input.unanswered) or self._burst >= self._input.burst_max:
                 return
             self._burst *= 2
 

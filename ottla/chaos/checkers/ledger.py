@@ -12,7 +12,7 @@ service has *passed* it tells the two apart:
 Inputs of the warm-up are promised nothing, because a new group may begin at the end of its topic.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 
 from ottla.chaos.history import AppRecordSent, AppResultSeen, ClientsReady, FaultInjected, HistoryEvent
@@ -90,6 +90,18 @@ class Ledger:
     def has_finished_input_since(self, time: float) -> bool:
         """Return whether any input has finished that was sent at this time or later."""
         return any(sent_at >= time for sent_at in self._newest_finished.values())
+
+    def is_half_left(self, time: float, unanswered: int) -> bool:
+        """Return whether each partition has finished at most half of the inputs that were sent at this time or later.
+
+        A fault may hit the owner of any partition, so the total says too little. The `unanswered` inputs have no
+        partition yet, and count for each.
+        """
+        balance = Counter[int]()
+        for sent in self.inputs.values():
+            if sent.start >= time and sent.status == "ok":
+                balance[sent.partition] += 1 if sent.id in self.waiting else -1
+        return bool(balance or unanswered) and min(balance.values(), default=0) + unanswered >= 0
 
     def passed(self, committed: Mapping[int, int]) -> list[AppRecordSent]:
         """Return the waiting inputs that the service has passed. `committed` has its group's offset by partition."""

@@ -204,7 +204,13 @@ def _skipped_kinds(history: History, rules: Sequence[FaultRule]) -> list[str]:
         return f"{kind} on {'the app' if role == APP_ROLE else 'a node'}" if history.run.scenario.service else kind
 
     injected = {name(fault.kind, fault.role) for fault in history.of_type(FaultInjected)}
-    return sorted({name(kind, role) for rule in rules for kind in rule.kinds for role in rule.roles} - injected)
+    skipped: set[str] = set()
+    for rule in rules:
+        names = {name(kind, role) for kind in rule.kinds for role in rule.roles}
+        # A rule with `once` plans only one of its kinds.
+        if not (rule.once and names & injected):
+            skipped |= names - injected
+    return sorted(skipped)
 
 
 def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:

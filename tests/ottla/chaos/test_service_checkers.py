@@ -3,8 +3,10 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.chaos.apps.results import id_in, id_of_dead_letter
+from ottla.chaos.checkers.ledger import Ledger
 from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.plan import plan_faults
@@ -14,11 +16,12 @@ from ottla.chaos.history import (
     History,
     HistoryEvent,
     HostObserved,
+    RunStarted,
     decode_history,
     encode_events,
 )
 from ottla.chaos.report.files import PAGE, write_reports
-from ottla.chaos.scenario import AppResults
+from ottla.chaos.scenario import AppResults, FaultRule
 from ottla.chaos.scenario_files import parse_scenario, scenario_text
 from ottla.client.records import ConsumerRecord
 from tests.support.bad_services import BAD_SERVICES, PAYMENTS, PROBE, REQUESTS, history, result, sent
@@ -149,3 +152,28 @@ def test_an_id_is_found_where_the_scenario_says(place: AppResults, value: bytes 
 def test_a_dead_letter_without_the_header_is_recognized_by_its_value() -> None:
     value = b'{"at": 1798761600000, "original": {"id": 1234567890}}'
     assert id_of_dead_letter(ConsumerRecord("t", 0, 0, 0, None, value, ())) == "1234567890"
+
+
+def test_a_backlog_needs_waiting_inputs_in_every_partition() -> None:
+    ledger = Ledger(1)
+    assert not ledger.is_half_left(0, unanswered=0)
+    for event in (sent(1), sent(2), sent(3), sent(4, partition=1)):
+        ledger.add(event)
+    ledger.add(result(1, 5))
+    assert ledger.is_half_left(0, unanswered=0)
+    ledger.add(result(4, 5))
+    assert not ledger.is_half_left(0, unanswered=0)
+    assert ledger.is_half_left(0, unanswered=1)
+
+
+@pytest.mark.parametrize(
+    ("kinds", "once", "expected"),
+    [(("kill", "pause"), True, "pass"), (("kill", "pause"), False, "inconclusive"), (("pause",), True, "inconclusive")],
+)
+def test_a_rule_with_once_needs_one_of_its_kinds(kinds: tuple[str, ...], once: bool, expected: str) -> None:
+    rules = (FaultRule(kinds, ("app",), at=1, once=once),)
+    events = [
+        replace(event, scenario=replace(event.scenario, faults=rules)) if isinstance(event, RunStarted) else event
+        for event in history(result(2, 5))
+    ]
+    assert judge_history(History(events)).result == expected
