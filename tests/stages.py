@@ -20,6 +20,7 @@ NIGHTLY = {
     "model": r"model/",
     "windows": r"platforms/test_windows.py",
     "compose": r"integration/operations/",
+    "chaos-services": r"integration/chaos_services/",
     "hosts": r"integration/hosts/",
     "kubernetes": r"integration/kubernetes/",
     "console": r"integration/console/",

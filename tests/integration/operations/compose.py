@@ -22,9 +22,14 @@ class Compose:
     """A compose project. Its ports are published at `host`, so that several projects can run side by side."""
 
     def __init__(
-        self, project: str, host: str = "127.0.0.1", file: Path | None = None, overrides: Sequence[Path] = ()
+        self,
+        project: str,
+        host: str = "127.0.0.1",
+        file: Path | None = None,
+        overrides: Sequence[Path] = (),
+        directory: Path = ROOT,
     ) -> None:
-        self._words = [*_program(), "-p", project, "--project-directory", str(ROOT)]
+        self._words = [*_program(), "-p", project, "--project-directory", str(directory)]
         for each in (file or ROOT / "docker-compose.yml", *overrides):
             self._words += ["-f", str(each)]
         self.project = project
@@ -35,8 +40,8 @@ class Compose:
         """The shell command for this project, without a subcommand."""
         return shlex.join(self._words)
 
-    def __call__(self, *words: str, stdin: bytes = b"") -> bytes:
-        """Run a command that must succeed, and return its standard output."""
+    def __call__(self, *words: str, stdin: bytes = b"", code: int = 0) -> bytes:
+        """Run a command that must exit with `code`, and return its standard output."""
         done = subprocess.run(
             [*self._words, *words],
             env={**os.environ, "OTTLA_HOST": self.host},
@@ -45,7 +50,7 @@ class Compose:
             timeout=COMMAND_S,
             check=False,
         )
-        assert done.returncode == 0, f"{words}: {done.stderr.decode()[-2000:]}"
+        assert done.returncode == code, f"{words}: {done.stderr.decode()[-2000:]}\n{done.stdout.decode()[-2000:]}"
         return done.stdout
 
     def ottla(self, node: int, line: str, stdin: bytes = b"") -> str:

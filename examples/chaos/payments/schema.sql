@@ -1,0 +1,1 @@
+create table payments (idempotency_key text primary key, order_id bigint not null);

@@ -1,0 +1,61 @@
+"""The services of examples/chaos get the right verdicts, from a test that runs in their compose project."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.integration.operations.compose import ROOT, Compose, alone, build, docker
+
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(1100)]
+
+HERE, EXAMPLE = Path(__file__).parent, ROOT / "examples/chaos"
+PROJECT = "ottla-test-services"
+STAND_INS = {"MAVEN_IMAGE": "java", "JAVA_IMAGE": "java", "POSTGRES_IMAGE": "postgres"}
+
+
+@pytest.fixture(autouse=True)
+def images(monkeypatch: pytest.MonkeyPatch) -> None:
+    build(Compose(PROJECT))
+    with alone("image"):
+        for variable, name in STAND_INS.items():
+            image = f"ottla-stand-in-{name}"
+            docker("build", "--network", "host", "--tag", image, "--file", str(HERE / f"{name}.Dockerfile"), str(HERE))
+            monkeypatch.setenv(variable, image)
+
+
+def container_states() -> dict[str, str]:
+    """Return the state of each container of the project, by its id."""
+    listing = docker(
+        "ps", "--all", "--filter", f"label=com.docker.compose.project={PROJECT}", "--format", "{{.ID}} {{.State}}"
+    )
+    return dict(map(str.split, listing.splitlines()))
+
+
+@pytest.mark.parametrize(
+    ("service", "mistake", "anomalies"),
+    [
+        ("billing", "commit-first", {"unhandled"}),
+        ("payments", "not-idempotent", {"duplicate-effect"}),
+        ("billing", "none", set()),
+    ],
+    ids=["commit-first", "not-idempotent", "correct"],
+)
+def test_a_service_gets_its_verdict_and_keeps_its_containers(
+    service: str, mistake: str, anomalies: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MISTAKE", mistake)
+    file, overlay = EXAMPLE / "compose.yaml", ROOT / "deploy/compose/chaos.yml"
+    compose = Compose(PROJECT, file=file, directory=EXAMPLE)
+    with_overlay = Compose(PROJECT, file=file, overrides=[overlay], directory=EXAMPLE)
+    with alone(PROJECT):
+        try:
+            compose("up", "--detach", "--build", service)
+            containers = container_states()
+            command = "chaos", "run", f"{service}.toml", "--yes", "--out", "/report"
+            with_overlay("run", "--rm", "-T", "--volume", f"{tmp_path}:/report", *command, code=1 if anomalies else 0)
+            verdict = json.loads((tmp_path / "verdict.json").read_bytes())
+            assert {anomaly["name"] for anomaly in verdict["anomalies"]} == anomalies
+            assert container_states() == dict.fromkeys(containers, "running")
+        finally:
+            compose("down", "--volumes", "--timeout", "0", "--remove-orphans")
