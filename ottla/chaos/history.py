@@ -59,6 +59,16 @@ class ClientStarted(HistoryEvent, frozen=True, tag="client"):
     """After a delivery timeout, the producer sends all other unacknowledged records again with a new producer epoch. No
     broker can detect these duplicates (librdkafka's issue 4953).
     """
+    settings: dict[str, str] = {}
+    """Where the client differs from the defaults of its library."""
+
+
+class TopicDescribed(HistoryEvent, frozen=True, tag="topic"):
+    """The settings that decide how safe the test's topic, or a topic of the service, is."""
+
+    topic: str
+    replicas: int
+    config: dict[str, str]
 
 
 class ClientsReady(HistoryEvent, frozen=True, tag="ready"):
@@ -288,6 +298,8 @@ class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
     """The service must become normal again while the fault lasts."""
     instance: str = ""
     """The instance of the service under test, if the fault hit that instead of nodes."""
+    command_s: Time = 0
+    """How long the command took that began the fault. The fault took effect at an unknown moment of that time."""
 
     def __str__(self) -> str:
         if self.instance:
@@ -351,7 +363,7 @@ E = TypeVar("E", bound=HistoryEvent)
 _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     RunStarted | ClientStarted | SendOp | PollOp | AssignOp | CommitOp | RegisterOp | FinalRead | FaultInjected
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
-    | AppRecordSent | AppResultSeen | AppLogged | HandlerOp | AppFinished | WarningRaised
+    | AppRecordSent | AppResultSeen | AppLogged | HandlerOp | AppFinished | WarningRaised | TopicDescribed
     | TransactionOp | CommittedPollOp | DeleteRecordsOp | TransactionsFinished
     | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished
 )  # fmt: skip

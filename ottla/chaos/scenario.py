@@ -284,7 +284,7 @@ class StorageWorkload(_Section, frozen=True):
     """Clients whose records are compacted, deleted, tiered and restored. Each knows what its topics must contain."""
 
     topics: tuple[StorageTopic, ...] = ()
-    """The kinds of topics; docs/reference/chaos.md describes each."""
+    """The kinds of topics; docs/contributing/simulator.md describes each."""
     rate: Annotated[float, Meta(ge=0.05, le=1000)] = 3
     """The most records per second of each client, on average."""
 

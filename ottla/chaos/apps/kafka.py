@@ -11,8 +11,9 @@ from confluent_kafka import Consumer, KafkaException
 from confluent_kafka import TopicPartition as KafkaPartition
 
 from ottla.chaos.apps.ports import Acknowledgement
-from ottla.chaos.clients.kafka import LOOKUP_TIMEOUT_S, POLL_RECORDS_MAX, SETTINGS, KafkaWorkloadProducer
+from ottla.chaos.clients.kafka import LOOKUP_TIMEOUT_S, POLL_RECORDS_MAX, KafkaWorkloadProducer
 from ottla.chaos.clients.ports import POLL_S, ClientSetup
+from ottla.chaos.clients.settings import SETTINGS
 from ottla.chaos.faults.failover import CONSUMER_CONFIG
 from ottla.client.errors import ClientError
 from ottla.client.kafka.client import KafkaClient

@@ -46,7 +46,7 @@ CHECKS = {
     "no-recovery": "All replicas get in sync again after the faults.",
     "slow-recovery": "Every client works again within recovery_seconds after a fault.",
     "no-adaptation": "Ten seconds after the start of a lasting fault, clients are served about as fast as before.",
-    "downtime": "No client waits longer for a partition than downtime_seconds or read_downtime_seconds allows.",
+    "downtime": "No acknowledgement takes longer than downtime_seconds, and no reader waits longer than its limit.",
     "availability": "Every client reaches the required availability on every partition.",
     "throughput": "Outside failovers, every second has at least acks_per_second acknowledgements.",
     "election": "No leader changes, if the scenario has stable_leaders.",

@@ -137,8 +137,10 @@ def _cause(faults: Sequence[FaultInjected], start: float, end: float) -> FaultIn
 
 
 def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Iterator[Anomaly]:
-    """Compare the gaps with the guarantees of the scenario."""
+    """Compare the gaps, and the waits for acknowledgements, with the guarantees of the scenario."""
     limits = history.run.scenario.guarantees
+    if limits.downtime_seconds is not None:
+        yield from _check_acknowledgements(history, downtimes, limits.downtime_seconds)
     for downtime in downtimes:
         for gap in downtime.gaps:
             exceeded = []
@@ -165,6 +167,26 @@ def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Ite
             host_explains = (1 - downtime.availability) * own_share <= 1 - limits.availability
             worst = max(down, key=lambda gap: gap.seconds)
             yield Anomaly("availability", worst.start, text, _proof(history, worst), host_explains)
+
+
+def _check_acknowledgements(history: History, downtimes: Sequence[ClientDowntime], limit_s: float) -> Iterator[Anomaly]:
+    """Find records that waited too long while others were acknowledged, so that no gap exceeds the limit."""
+    reported = [gap for downtime in downtimes for gap in downtime.gaps if gap.seconds > limit_s]
+    late: dict[tuple[str, int, FaultInjected | None], list[Anomaly]] = defaultdict(list)
+    for send in sorted(history.of_type(SendOp), key=lambda send: max(send.start, history.ready_at) - send.time):
+        start = max(send.start, history.ready_at)
+        if send.time - start <= limit_s:
+            break
+        own = (gap for gap in reported if (gap.client, gap.partition) == (send.client, send.partition))
+        if not any(gap.start < send.time and start < gap.end for gap in own):
+            wait = Gap(send.client, send.partition, start, send.time, _cause(history.faults, start, send.time))
+            text = f"a wait for an acknowledgement of {wait}, exceeds the limit of {limit_s:g} s (downtime_seconds)"
+            host_explains = wait.seconds - host_delay_s(history, start, send.time) <= limit_s
+            proof = (wait.fault, send) if wait.fault else (send,)
+            late[send.client, send.partition, wait.fault].append(Anomaly("downtime", start, text, proof, host_explains))
+    for anomalies in late.values():
+        # The longest wait that the host does not explain stands for the others.
+        yield min(anomalies, key=lambda anomaly: anomaly.host_explains)
 
 
 def _proof(history: History, gap: Gap) -> tuple[HistoryEvent, ...]:

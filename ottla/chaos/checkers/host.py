@@ -8,21 +8,19 @@ STALL_S = 0.5
 """Shorter stalls of the test's own process are normal."""
 LOAD_MAX = 2.0
 SAMPLE_S = 1.0
-WAIT_DELAY_SHARE = 0.1
+WAIT_DELAY_SHARE = 0.5
 
 
 def host_delay_s(history: History, start: float, end: float) -> float:
-    """Return how many seconds between two times the host may have cost: its stalls, or the share of other programs."""
+    """Return how many seconds between two times the host has stalled. Its load average proves no delay."""
     samples = [
         sample for sample in history.of_type(HostObserved) if start <= sample.time <= end + SAMPLE_S + sample.stall
     ]
-    stalled_s = sum(sample.stall for sample in samples if sample.stall >= STALL_S)
-    load = max((sample.load for sample in samples), default=0.0)
-    return max(stalled_s, (end - start) * (1 - 1 / load) if load > LOAD_MAX else 0.0)
+    return sum(sample.stall for sample in samples if sample.stall >= STALL_S)
 
 
 def host_delayed_wait(history: History, end: float, limit_s: float | None = None) -> bool:
-    """Return whether the host has cost a notable share of a wait without success. Default limit: `recovery_seconds`.
+    """Return whether the host has stalled for half of a wait without success. Default limit: `recovery_seconds`.
 
     The test cannot know how much longer the wait would have taken, and its own requests time out on such a host.
     """
@@ -38,4 +36,4 @@ def host_warnings(history: History) -> Iterator[str]:
         yield f"The test itself could not run for {stalled.stall:.1f} s at {stalled.time:.0f} s, which adds to gaps."
     load = max((sample.load for sample in samples), default=0.0)
     if load > LOAD_MAX:
-        yield f"The host's load reached {load:.1f} per core, so gaps are longer than on an idle host."
+        yield f"The host's load reached {load:.1f} per core, so gaps may be longer than on an idle host."

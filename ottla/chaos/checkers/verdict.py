@@ -18,6 +18,7 @@ from ottla.chaos.checkers.services import ServiceChecker, ServiceOutcome
 from ottla.chaos.checkers.shares import check_shares, exercised_share_checks
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
 from ottla.chaos.checkers.transactions import check_transactions, exercised_transaction_checks
+from ottla.chaos.checkers.weak_settings import describe_weak_settings
 from ottla.chaos.history import (
     AppFinished,
     AssignOp,
@@ -51,6 +52,8 @@ class Verdict(msgspec.Struct, frozen=True):
 
     result: Literal["pass", "fail", "inconclusive"]
     explanation: str
+    weak_settings: list[str]
+    """After a pass, those that the test did not put to the test. After a failure, those that can explain it."""
     warnings: list[str]
     acknowledged: int
     checks: dict[str, int | None]
@@ -87,11 +90,7 @@ def judge_history(history: History) -> Verdict:
         doubts.append(f"The search has ended: {error}.")
     order = list(CHECKS)
     anomalies.sort(key=lambda anomaly: (anomaly.host_explains, order.index(anomaly.name), anomaly.time))
-    counts, examples = Counter[str](), list[Anomaly]()
-    for anomaly in anomalies:
-        counts[anomaly.name] += len(anomaly.ids) or 1
-        if sum(example.name == anomaly.name for example in examples) < EXAMPLES_MAX:
-            examples.append(anomaly)
+    counts, examples = _count_anomalies(anomalies)
     warnings, unused = list(host_warnings(history)), _unused_checks(history, rates)
     acknowledged = sum(send.status == "ok" for send in history.of_type(SendOp))
     faults, skipped = history.faults, _skipped_kinds(history, history.run.scenario.faults)
@@ -124,6 +123,7 @@ def judge_history(history: History) -> Verdict:
     return Verdict(
         result=result,
         explanation=explanation,
+        weak_settings=[] if result == "inconclusive" else describe_weak_settings(history, counts),
         warnings=warnings + doubts,
         acknowledged=acknowledged,
         checks=checks,
@@ -133,6 +133,16 @@ def judge_history(history: History) -> Verdict:
         downtime=downtime,
         service=service.outcome(examples) if service else None,
     )
+
+
+def _count_anomalies(anomalies: Sequence[Anomaly]) -> tuple[Counter[str], list[Anomaly]]:
+    """Return the number of anomalies of each name, and the examples to keep."""
+    counts, examples = Counter[str](), list[Anomaly]()
+    for anomaly in anomalies:
+        counts[anomaly.name] += len(anomaly.ids) or 1
+        if sum(example.name == anomaly.name for example in examples) < EXAMPLES_MAX:
+            examples.append(anomaly)
+    return counts, examples
 
 
 def _work(history: History, acknowledged: int) -> str:
@@ -190,8 +200,8 @@ def _doubts_about_faults(history: History) -> Iterator[str]:
         are_few and not history.run.scenario.service and any(host_warnings(history)) and not history.of_type(RunAborted)
     ):
         yield (
-            f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected, because the host was "
-            f"overloaded: use an idle host, or raise `seconds`."
+            f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected, and the host was "
+            f"busy: use an idle host, or raise `seconds`."
         )
     for fault in [fault for fault in faults if not fault.evidence][:EXAMPLES_MAX]:
         yield f"The fault {fault} had no observable effect."

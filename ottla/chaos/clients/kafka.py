@@ -8,33 +8,13 @@ from typing import Any, TypeVar
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
-from ottla.chaos.clients.ports import (
-    FOLLOWER_RACK,
-    POLL_S,
-    ClientSetup,
-    MemberPositions,
-    NotSentError,
-    StalledConsumerError,
-    as_text,
-)
+from ottla.chaos.clients.ports import POLL_S, ClientSetup, MemberPositions, NotSentError, StalledConsumerError, as_text
+from ottla.chaos.clients.settings import consumer_settings, producer_settings
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
 from ottla.client.kafka.client import KafkaClient
 
-SETTINGS: dict[str, Any] = {
-    "client.id": "ottla-chaos",
-    "log_level": 0,
-    # A producer's next metadata request would otherwise create the topic again after the test has deleted it.
-    "allow.auto.create.topics": False,
-    # With the defaults, a test would mostly measure how long the library waits before it looks for a new leader.
-    "reconnect.backoff.ms": 20,
-    "reconnect.backoff.max.ms": 500,
-    "retry.backoff.ms": 20,
-    "retry.backoff.max.ms": 200,
-    "topic.metadata.refresh.interval.ms": 1000,
-    "metadata.max.age.ms": 900_000,
-}
 LOOKUP_TIMEOUT_S = 10
 POLL_RECORDS_MAX = 1000
 OFFSET_FETCH_FAILED = "Failed to fetch committed offsets"
@@ -52,16 +32,8 @@ class KafkaWorkloadProducer:
         self._topic = setup.topic
         self._timestamp_ms = setup.timestamp_ms
         self._padding = setup.padding
-        settings = {
-            **KafkaClient(setup.bootstrap).librdkafka_settings(),
-            "acks": 1 if setup.kind.endswith("acks-1") else "all",
-            "enable.idempotence": setup.kind == "kafka",
-            # With 2 ms, librdkafka's threads took a third of a core more at 120 records per second.
-            "linger.ms": 0,
-            "delivery.timeout.ms": round(setup.delivery_timeout_s * 1000),
-        }
         try:
-            self._producer = Producer({**SETTINGS, **settings, **setup.producer_config})
+            self._producer = Producer(KafkaClient(setup.bootstrap).librdkafka_settings() | producer_settings(setup))
         except KafkaException as error:
             raise ChaosError(f"librdkafka refuses the scenario's producer_config: {error.args[0].str()}") from None
         self._stopping = threading.Event()
@@ -115,22 +87,10 @@ class KafkaWorkloadConsumer:
     def __init__(self, setup: ClientSetup, positions: MemberPositions) -> None:
         self._setup = setup
         self._positions = positions
-        settings = {
-            **KafkaClient(setup.bootstrap).librdkafka_settings(),
-            # The library requires a group. Without a subscription or a commit, the cluster does not create it.
-            "group.id": setup.group or setup.topic,
-            "group.protocol": "consumer" if setup.kind == "kafka-848" else "classic",
-            "enable.auto.commit": False,
-            "auto.offset.reset": "earliest",
-            "fetch.error.backoff.ms": 20,
-            "check.crcs": True,
-            "client.rack": FOLLOWER_RACK if setup.kind == "kafka-follower" else "",
-        }
-        if setup.kind != "kafka-848":
-            # A member whose coordinator dies while it leaves holds up its group for this long; the default is 45 s.
-            settings["session.timeout.ms"] = 10_000
+        # The library requires a group. Without a subscription or a commit, the cluster does not create it.
+        settings = KafkaClient(setup.bootstrap).librdkafka_settings() | {"group.id": setup.group or setup.topic}
         try:
-            self._consumer = Consumer({**SETTINGS, **settings, **setup.consumer_config})
+            self._consumer = Consumer(settings | consumer_settings(setup))
         except KafkaException as error:
             raise ChaosError(f"librdkafka refuses the scenario's consumer_config: {error.args[0].str()}") from None
         self._thread = ThreadPoolExecutor(1, "ottla chaos consumer")

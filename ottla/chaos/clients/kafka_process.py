@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any, Literal
 
 from ottla.chaos.clients import kafka_child
-from ottla.chaos.clients.kafka import SETTINGS
+from ottla.chaos.clients.settings import SETTINGS
 from ottla.chaos.errors import ChaosError
 from ottla.client.errors import ClientError
 from ottla.client.kafka.client import KafkaClient

@@ -17,7 +17,8 @@ from ottla.v1 import messaging_pb2 as pb
 
 CALL_TIMEOUT_S = 5.0
 RETRY_S = 0.2
-CALLS_MAX = 16
+CALLS_MAX = 128
+"""With too few, the backlog of a fault would stay in the test's own queue, and count as the cluster's delay."""
 KEEPALIVE_MS, SILENCE_S = 1000, 3.0
 """The client asks for a response every second, and leaves a node that is silent for three."""
 

@@ -17,6 +17,7 @@ from ottla.chaos.clients.ports import (
     StalledConsumerError,
     WorkloadConsumer,
 )
+from ottla.chaos.clients.settings import as_texts, producer_settings
 from ottla.chaos.history import ERROR_MAX, ClientStarted, CommitOp, OpStatus, Polled, PollOp, SendOp, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
@@ -49,7 +50,14 @@ class RecordedProducer:
         idempotent = ordered or setup.kind == "publish"
         is_librdkafka = setup.kind == "kafka" and setup.sockets is None
         recorder.record(
-            ClientStarted(recorder.now(), name, idempotent=idempotent, ordered=ordered, bumps_epoch=is_librdkafka)
+            ClientStarted(
+                recorder.now(),
+                name,
+                idempotent=idempotent,
+                ordered=ordered,
+                bumps_epoch=is_librdkafka,
+                settings=as_texts(producer_settings(setup)),
+            )
         )
 
     async def produce(self, rate: float, stop: asyncio.Event) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from ottla.chaos.clients.ports import POLL_S, ClientSetup, MemberPositions, NotSentError, as_text
+from ottla.chaos.clients.settings import consumer_settings, producer_settings
 from ottla.chaos.history import Polled
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError, UndeliveredError
@@ -21,14 +22,7 @@ class SdkWorkloadProducer:
         self._topic = setup.topic
         self._timestamp_ms = setup.timestamp_ms
         self._padding = setup.padding
-        self._producer = Producer(
-            setup.bootstrap,
-            acks="leader" if setup.kind.endswith("acks-1") else "all",
-            idempotent=setup.kind == "grpc",
-            compression="zstd" if setup.compresses else "none",
-            delivery_timeout_s=setup.delivery_timeout_s,
-            rng=random.Random(setup.seed),
-        )
+        self._producer = Producer(setup.bootstrap, rng=random.Random(setup.seed), **producer_settings(setup))
         # The SDK keeps the order in which calls of `send` return.
         self._sending = asyncio.Lock()
 
@@ -65,7 +59,7 @@ class SdkWorkloadConsumer:
         self._positions = positions
         self._partitions = [TopicPartition(setup.topic, index) for index in range(setup.partitions)]
         self._consumer = Consumer(
-            setup.bootstrap, group_id=setup.group or None, enable_auto_commit=False, rng=random.Random(setup.seed)
+            setup.bootstrap, group_id=setup.group or None, rng=random.Random(setup.seed), **consumer_settings(setup)
         )
 
     async def connect(self) -> None:

@@ -9,6 +9,7 @@ from ottla.chaos.clients.libraries import available_kind
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer, RecordedProducer
 from ottla.chaos.clients.registers import SETTINGS, MetadataRegisterClient, OffsetRegisterClient
+from ottla.chaos.clients.settings import as_texts, consumer_settings
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ClientStarted, CommitOp, FinalRead, RegisterOp, ViolationObserved, WarningRaised
 from ottla.chaos.recorder import HistoryRecorder
@@ -121,7 +122,10 @@ class WorkloadClients:
         name, setup = self._setup(name, kind, group)
         ordered = setup.kind not in UNORDERED
         self._group_of[name] = group
-        self._recorder.record(ClientStarted(self._recorder.now(), name, reads=True, group=group, ordered=ordered))
+        settings = as_texts(consumer_settings(setup))
+        self._recorder.record(
+            ClientStarted(self._recorder.now(), name, reads=True, group=group, ordered=ordered, settings=settings)
+        )
         progress = self.readers.setdefault(group or name, ClientProgress())
         consumer = RecordedConsumer(name, setup, progress, self._recorder)
         self._reading.append(tasks.create_task(consumer.consume(rejoin_s)))

@@ -13,6 +13,8 @@ from ottla.chaos.scenario import ChaosScenario
 DOWNTIME_S, KAFKA_DOWNTIME_S = 10.0, 60.0
 """The default limits. Ottla replaces a silent node after about 2 s. Apache Kafka fences a broker after 9 s, and a new
 controller gives every broker a new session."""
+COMMAND_NOTABLE_S = 0.1
+"""The duration of a slower command is shown, because a part of the failover may have happened meanwhile."""
 READ_FACTOR = 3
 """Consumers may wait longer by default, because a group may need a session timeout and a rebalance."""
 PRODUCER_CONFIG, CONSUMER_CONFIG = {"socket.timeout.ms": "1000"}, {"socket.timeout.ms": "2000"}
@@ -56,7 +58,7 @@ class FailoverCheck:
         producers: Mapping[str, ClientProgress],
         readers: Mapping[str, ClientProgress],
     ) -> None:
-        """Start the clock: the fault begins now. The scenario must have both limits of downtime."""
+        """Prepare the check. The scenario must have both limits of downtime."""
         guarantees = scenario.guarantees
         assert guarantees.downtime_seconds is not None
         assert guarantees.read_downtime_seconds is not None
@@ -65,26 +67,26 @@ class FailoverCheck:
         self._limit_s = guarantees.downtime_seconds
         self._clients = [(producers, self._limit_s), (readers, guarantees.read_downtime_seconds)]
         self._send_interval_s = scenario.workload.partitions / scenario.workload.rate
-        self._start = recorder.now()
         self._replaced_at: float | None = None
         self.outcome = ""
         """A phrase for the fault's evidence, when the check has ended."""
 
-    async def has_ended(self, node: int, earliest_end: float) -> bool:
+    async def has_ended(self, node: int, start: float, earliest_end: float) -> bool:
         """Return whether the fault may end, because the failover is complete or has exceeded its limit.
 
-        Only what clients receive after `earliest_end` counts, because earlier responses may have been in flight.
+        Times count from `start`, when the fault's command had returned. Only what clients receive after `earliest_end`
+        counts, because earlier responses may have been in flight.
         """
         now = self._recorder.now()
         if self._replaced_at is None:
             if role := await self._observer.role_to_replace(node):
-                if now > self._start + self._limit_s:
+                if now > start + self._limit_s:
                     self.outcome = f"NO FAILOVER within {self._limit_s:g} s"
                     self._report(f"{self._limit_s:g} s after node {node} failed, no other node was {role}")
                 return bool(self.outcome)
             self._replaced_at = now
-        replaced = f"other nodes led after {self._replaced_at - self._start:.2f} s"
-        unserved = list(self._unserved(max(self._replaced_at, earliest_end)))
+        replaced = f"other nodes led after {self._replaced_at - start:.2f} s"
+        unserved = list(self._unserved(start, max(self._replaced_at, earliest_end)))
         for name, partition, deadline in unserved:
             if now > deadline:
                 self.outcome = f"{replaced}, but {name} WAITED TOO LONG"
@@ -94,13 +96,13 @@ class FailoverCheck:
             self.outcome = replaced
         return not unserved
 
-    def _unserved(self, since: float) -> Iterator[tuple[str, int, float]]:
+    def _unserved(self, start: float, since: float) -> Iterator[tuple[str, int, float]]:
         """Yield each client and partition without a success since a time, and the end of its allowed downtime."""
         for clients, limit_s in self._clients:
             for name, progress in clients.items():
                 for partition, served_at in progress.last.items():
                     if served_at < since:
-                        yield name, partition, max(served_at, self._start) + self._send_interval_s + limit_s
+                        yield name, partition, max(served_at, start) + self._send_interval_s + limit_s
 
     def _report(self, text: str) -> None:
         self._recorder.record(ViolationObserved(self._recorder.now(), "no-failover", text))

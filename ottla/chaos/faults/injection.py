@@ -3,7 +3,7 @@
 import asyncio
 import random
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer
@@ -47,6 +47,8 @@ class Injection:
     recorder: HistoryRecorder
     failover: FailoverCheck | None = None
     """Decides when a fault with `until_failover` ends."""
+    held_at: list[float] = field(default_factory=list)
+    """When each call of `hold()` for the fault's own duration began."""
 
     @property
     def owned(self) -> OwnedTarget:
@@ -70,9 +72,12 @@ class Injection:
 
     async def hold(self, seconds: float | None = None) -> None:
         """Wait for the duration of the fault, or for `seconds`, unless the test is interrupted."""
+        now = self.recorder.now()
+        if seconds is None:
+            self.held_at.append(now)
         if seconds is None and self.failover is not None:
-            earliest_end = self.recorder.now() + self.seconds
-            while not (self.interrupted.is_set() or await self.failover.has_ended(self.nodes[0], earliest_end)):
+            node, earliest_end = self.nodes[0], now + self.seconds
+            while not (self.interrupted.is_set() or await self.failover.has_ended(node, now, earliest_end)):
                 await self.hold(FAILOVER_POLL_S)
             return
         with suppress(TimeoutError):

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.faults.failover import FailoverCheck
+from ottla.chaos.faults.failover import COMMAND_NOTABLE_S, FailoverCheck
 from ottla.chaos.faults.injection import Injection
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import PlannedFault
@@ -188,6 +188,7 @@ class Nemesis:
 
     async def _inject(self, fault: PlannedFault, injection: Injection) -> None:
         recorder, start, evidence = self._recorder, self._recorder.now(), ""
+        command_s = 0.0
         instance = self._service.next_instance(injection.rng) if self._service and fault.role == APP_ROLE else ""
         try:
             if self._service is not None and instance:
@@ -196,6 +197,10 @@ class Nemesis:
                 evidence = await KINDS[fault.kind].apply_fault(injection)
             if evidence and injection.failover is not None and injection.failover.outcome:
                 evidence += f"; {injection.failover.outcome}"
+            if injection.held_at and KINDS[fault.kind].can_wait_for_failover and not instance:
+                command_s = injection.held_at[0] - start
+                if evidence and injection.failover is not None and command_s >= COMMAND_NOTABLE_S:
+                    evidence += f", not counting {command_s:.2f} s for the command"
         except ChaosError as error:
             recorder.record(RunAborted(recorder.now(), str(error)))
             self._interrupted.set()
@@ -205,7 +210,15 @@ class Nemesis:
         finally:
             recorder.record(
                 FaultInjected(
-                    recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence, fault.lasting, instance
+                    recorder.now(),
+                    start,
+                    fault.kind,
+                    fault.role,
+                    injection.nodes,
+                    evidence,
+                    fault.lasting,
+                    instance,
+                    command_s,
                 )
             )
             if KINDS[fault.kind].occupies_nodes:

@@ -37,7 +37,7 @@ class ProcessFault(FaultKind):
                 await injection.perform(end)
             except ChaosError as error:
                 raise ChaosError(f"a node may still be down, so {end} it by hand: {error}") from error
-        return "" if any(responses) else "a request got no response"
+        return "" if any(responses) else "confirmed unreachable"
 
 
 class RollingRestart(ProcessFault):
@@ -52,7 +52,7 @@ class RollingRestart(ProcessFault):
                 return ""
             if not await super().apply_fault(replace(injection, nodes=(node,))):
                 return ""
-        return "each node in turn gave no response"
+        return "each node in turn was confirmed unreachable"
 
 
 class CpuPressure(FaultKind):

@@ -34,3 +34,10 @@ def add_legend(parent: Element, *, has_anomalies: bool) -> None:
         sample = add_element(add_element(legend, "span"), "svg", width=24, height=14)
         add_element(sample, "rect", css=css, width=2 if css == "anomaly" else 24, height=14, x=20 * (css == "anomaly"))
         sample.tail = meaning
+
+
+def add_logo(parent: Element) -> None:
+    """Append the console's icon."""
+    logo = add_element(parent, "svg", css="logo", viewBox="0 0 32 32")
+    add_element(logo, "rect", width=32, height=32, rx=8)
+    add_element(logo, "path", d="M8 10h16M8 16h16M8 22h9M23 22h0")

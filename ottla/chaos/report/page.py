@@ -8,19 +8,23 @@ from xml.etree.ElementTree import Element, tostring
 
 from ottla.chaos.checkers.anomaly import CHECKS
 from ottla.chaos.checkers.downtime import Gap
+from ottla.chaos.checkers.services import ServiceOutcome
 from ottla.chaos.checkers.verdict import Verdict
+from ottla.chaos.faults.failover import COMMAND_NOTABLE_S
 from ottla.chaos.history import (
+    ClientStarted,
     FaultInjected,
     History,
     HostObserved,
     PartitionObserved,
     ShareAcknowledgeOp,
+    TopicDescribed,
     TransactionOp,
     encode_events,
 )
 from ottla.chaos.report.failovers import Failover, FailoverFinder
-from ottla.chaos.report.legend import add_legend
-from ottla.chaos.report.markup import add_element
+from ottla.chaos.report.legend import add_legend, add_logo
+from ottla.chaos.report.markup import add_element, typeset
 from ottla.chaos.report.service import add_ids_and_log, add_possible_causes
 from ottla.chaos.report.timeline import TimelineDrawing
 from ottla.chaos.scenario_files import scenario_text
@@ -31,6 +35,12 @@ OPEN_FAILOVERS = 10
 """So many failovers, those with the longest gaps, show their phases without a click."""
 FIRST_FAULTS = 10
 """The other faults are folded, so that they do not push the time line away."""
+CLIENT_NAMES = (
+    "The test starts these clients itself. A consumer reads all partitions alone. group-1 is the first consumer group, "
+    "and member-1.2 is its second member. A name ends with the client's kind: grpc is Ottla's Python SDK, kafka is "
+    "librdkafka (in the simulator, a small client of the test), and publish, consume and pull call those gRPC methods. "
+    "Clients with their library's default timeouts and backoffs may wait much longer after a fault."
+)
 
 
 class _Anchor(NamedTuple):
@@ -53,7 +63,9 @@ class ReportPage:
     def __init__(self, history: History, verdict: Verdict) -> None:
         self._history = history
         self._verdict = verdict
-        self._body = Element("body")
+        self._main = Element("main")
+        self._section = self._main
+        """The card that receives the next elements."""
 
     def render_html(self) -> str:
         """Return the page."""
@@ -63,27 +75,43 @@ class ReportPage:
         add_element(head, "meta", name="viewport", content="width=device-width")
         add_element(head, "title", f"{self._verdict.result}: {run.scenario.name} on {run.cluster}")
         add_element(head, "style", Path(__file__).with_name("page.css").read_text(encoding="utf-8"))
-        page.append(self._body)
+        body = add_element(page, "body")
+        brand = add_element(body, "nav")
+        add_logo(brand)
+        add_element(brand, "strong", "Ottla").tail = "Chaos test"
+        body.append(self._main)
         self._add_verdict()
         self._add_anomalies()
-        self._add_faults()
-        self._add_heading("Time line", "Nodes come first, then all producers together, then each partition's clients.")
-        add_legend(self._body, has_anomalies=bool(self._verdict.anomalies))
-        TimelineDrawing(self._body, self._history, self._verdict).draw_timeline()
+        if self._verdict.service is not None:
+            self._add_service_faults(self._verdict.service)
+        else:
+            self._add_faults()
+        self._add_heading("Time line", "Point at a bar to see its times.")
+        add_legend(self._section, has_anomalies=bool(self._verdict.anomalies))
+        TimelineDrawing(self._section, self._history, self._verdict).draw_timeline()
+        self._add_checks()
+        main = self._main
+        if self._verdict.service is not None:
+            self._main = _add_details(main, "The cluster, as the test's own clients saw it")
+            self._add_faults()
         self._add_failovers()
         self._add_isr_changes()
         self._add_clients()
         self._add_transactions()
         self._add_acknowledgements()
-        self._add_checks()
+        self._add_client_settings()
+        self._main = main
         self._add_setup()
+        typeset(body)
         return f"<!doctype html>\n{tostring(page, encoding='unicode', method='html')}\n"
 
     def _add_verdict(self) -> None:
         run, verdict = self._history.run, self._verdict
-        header = add_element(self._body, "header", css=verdict.result)
+        header = add_element(self._main, "header", css=verdict.result)
         add_element(header, "h1", f"{verdict.result.capitalize()}: {run.scenario.name} on {run.cluster}")
-        add_element(header, "p", verdict.explanation)
+        add_element(header, "p", verdict.explanation, "explanation")
+        for setting in verdict.weak_settings:
+            add_element(header, "p", f"⚠ {setting}")
         if run.scenario.chosen_features:
             add_element(
                 header, "p", f"Features of seed {run.scenario.seed}: {', '.join(run.scenario.chosen_features)}."
@@ -104,37 +132,51 @@ class ReportPage:
 
     def _add_anomalies(self) -> None:
         if self._verdict.anomalies:
-            add_element(self._body, "h2", "Anomalies")
+            self._add_heading("Anomalies", "Each time is a link to the time line.")
         name = ""
         for number, anomaly in enumerate(self._verdict.anomalies, 1):
             if is_first := anomaly.name != name:
                 name = anomaly.name
-                add_element(self._body, "h3", f"{name}: {self._verdict.checks[name]:,} found")
-                add_possible_causes(self._body, self._verdict, name)
-            details = add_element(self._body, "details")
+                add_element(self._section, "h3", f"{name}: {self._verdict.checks[name]:,} found")
+                add_possible_causes(self._section, self._verdict, name)
+            details = add_element(self._section, "details")
             if is_first:
                 details.set("open", "")
             summary = add_element(details, "summary")
-            add_element(summary, "a", f"{anomaly.time:.3f} s", href=f"#anomaly-{number}").tail = f" {anomaly.text}"
+            add_element(summary, "a", f"{anomaly.time:.3f} s", href=f"#anomaly-{number}").tail = " "
+            add_element(summary, "span", anomaly.text)
             if anomaly.fault is not None:
                 anchor = self._anchor(anomaly.fault)
                 add_element(add_element(details, "p", "Fault: "), "a", anchor.text, href=anchor.href)
             if self._verdict.service is not None and name in self._verdict.service.possible_causes:
                 add_ids_and_log(details, self._history, anomaly)
             if anomaly.proof:
-                add_element(details, "pre", encode_events(anomaly.proof).decode())
+                add_element(
+                    _add_details(details, "The proof in the history"), "pre", encode_events(anomaly.proof).decode()
+                )
 
     def _anchor(self, fault: FaultInjected) -> _Anchor:
         number = self._verdict.faults.index(fault) + 1
         return _Anchor(f"#{number} {fault}", f"#fault-{number}")
 
     def _add_heading(self, title: str, note: str) -> None:
-        add_element(self._body, "h2", title)
-        add_element(self._body, "p", note, "faint")
+        self._section = add_element(self._main, "section")
+        add_element(self._section, "h2", title)
+        add_element(self._section, "p", note, "faint")
 
     def _add_table(self, title: str, note: str, columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
         self._add_heading(title, note)
-        _add_rows(self._body, columns, rows)
+        _add_rows(self._section, columns, rows)
+
+    def _add_service_faults(self, service: ServiceOutcome) -> None:
+        rows = []
+        for fault in self._verdict.faults:
+            during = [pause.seconds for pause in service.pauses if pause.start < fault.time and fault.start < pause.end]
+            names = dict.fromkeys(anomaly.name for anomaly in self._verdict.anomalies if anomaly.fault == fault)
+            pause, lasted = _seconds(max(during)) if during else "none", _seconds(fault.time - fault.start)
+            rows.append((self._anchor(fault), ", ".join(names), pause, lasted, fault.evidence or "NONE"))
+        note = "In a pause, inputs of a partition waited, and none of them got its result."
+        self._add_table("Faults", note, ("fault", "anomalies", "longest pause", "lasted", "observed effect"), rows)
 
     def _add_faults(self) -> None:
         gaps = [gap for client in self._verdict.downtime for gap in client.gaps]
@@ -150,12 +192,13 @@ class ReportPage:
             rows.append((self._anchor(fault), *victim, _seconds(fault.time - fault.start), fault.evidence or "NONE"))
         note = (
             "Downtime is a time in which a producer, a consumer or a consumer group waited for a partition in vain. "
-            "It is attributed to the latest fault before it. The longest comes first."
+            "It is attributed to the latest fault before it. The longest comes first. The test starts these clients "
+            "itself: group-1 is its first consumer group, for example."
         )
         columns = "fault", "downtime", "", "for", "lasted", "observed effect"
         self._add_table("Faults and their longest downtime", note, columns, rows[:FIRST_FAULTS])
         if others := rows[FIRST_FAULTS:]:
-            _add_rows(_add_details(self._body, f"More faults ({len(others):,})"), columns, others)
+            _add_rows(_add_details(self._section, f"More faults ({len(others):,})"), columns, others)
 
     def _add_clients(self) -> None:
         rows = []
@@ -166,6 +209,16 @@ class ReportPage:
         note = "A producer is down while it waits and gets no ack; a reader is down while sent records do not arrive."
         columns = "client", "partition", "records after warm-up", "availability", "longest downtime", "after"
         self._add_table("Downtime of each client", note, columns, rows)
+
+    def _add_client_settings(self) -> None:
+        clients = self._history.of_type(ClientStarted)
+        names: dict[str, list[str]] = defaultdict(list)
+        for client in clients:
+            settings = ", ".join(f"{key}={value}" for key, value in sorted(client.settings.items()))
+            names[settings or "none"].append(f"{client.client} in {client.group}" if client.group else client.client)
+        if clients:
+            rows = [(", ".join(same), settings) for settings, same in names.items()]
+            self._add_table("The test's clients", CLIENT_NAMES, ("clients", "differences from the defaults"), rows)
 
     def _add_transactions(self) -> None:
         results: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
@@ -191,9 +244,9 @@ class ReportPage:
         finder = FailoverFinder(self._history, self._verdict)
         failovers = finder.failovers()
         note = (
-            "Times count from the start of the fault. The test polls for leaders every 50 ms and for the controller "
-            "every 200 ms, so clients may see a change first. Each protocol has its longest gap in acks, which may "
-            "begin with a send shortly before the fault."
+            "Times count from the return of the fault's command. The test polls for leaders every 50 ms and for the "
+            "controller every 200 ms, so clients may see a change first. Each protocol has its longest gap in acks, "
+            "which may begin with a send shortly before the fault."
         )
         self._add_heading("Failovers", note if failovers else "No fault changed the controller or a leader.")
         opened = {
@@ -203,12 +256,12 @@ class ReportPage:
         for failover in failovers:
             self._add_failover(failover, is_open=failover.fault in opened)
         if changes := finder.changes_without_fault():
-            details = _add_details(self._body, f"Changes without a fault: {len(changes):,}")
+            details = _add_details(self._section, f"Changes without a fault: {len(changes):,}")
             _add_rows(details, ("seen at", "change"), [(_seconds(change.time), change) for change in changes])
 
     def _add_failover(self, failover: Failover, *, is_open: bool) -> None:
         fault, anchor = failover.fault, self._anchor(failover.fault)
-        details = add_element(self._body, "details", css="failover")
+        details = add_element(self._section, "details", css="failover")
         if is_open:
             details.set("open", "")
         roles = sorted({"controller" if change.partition is None else "leader" for change in failover.changes})
@@ -217,12 +270,16 @@ class ReportPage:
         link.tail = f": new {' and '.join(roles)}, {gap}"
         ends = [self._history.end if phase.end is None else phase.end for phase in failover.phases]
         scale = PHASES_WIDTH / (max(ends) - fault.start or 1.0)
-        rows = []
+        rows, returned = [], fault.start + fault.command_s
+        if fault.command_s >= COMMAND_NOTABLE_S:
+            bar = _CellBar(0, fault.command_s * scale, PHASES_WIDTH, "shade")
+            rows.append((f"the command returned, after {_seconds(fault.command_s)}", _seconds(0), bar))
         for phase, end in zip(failover.phases, ends, strict=True):
             bar = _CellBar(
                 max(phase.start - fault.start, 0) * scale, (end - fault.start) * scale, PHASES_WIDTH, phase.css
             )
-            rows.append((phase.text, "never" if phase.end is None else _seconds(end - fault.start), bar))
+            time = "earlier" if end < returned else _seconds(end - returned)
+            rows.append((phase.text, "never" if phase.end is None else time, bar))
         _add_rows(details, (), rows)
 
     def _add_isr_changes(self) -> None:
@@ -241,23 +298,33 @@ class ReportPage:
         self._add_heading("ISR changes", note if rows else "The test saw no change of the in-sync replicas.")
         if rows:
             columns = "seen at", "partition", "change", "ISR", "leader", "leader epoch"
-            _add_rows(_add_details(self._body, f"All changes: {len(rows):,}"), columns, rows)
+            _add_rows(_add_details(self._section, f"All changes: {len(rows):,}"), columns, rows)
 
     def _add_checks(self) -> None:
+        checks = sorted(self._verdict.checks.items(), key=lambda check: not check[1])
         rows = [
-            (name, "not exercised" if count is None else f"✗ {count:,} found" if count else "✓ held", CHECKS[name])
-            for name, count in self._verdict.checks.items()
+            (name, f"✗ {count:,} found" if count else "✓ held", CHECKS[name])
+            for name, count in checks
+            if count is not None
         ]
-        note = "A check covers only the operations of this test."
-        self._add_table("Checks", note, ("anomaly", "result", "guarantee"), rows)
+        columns, failed = ("anomaly", "result", "guarantee"), sum(bool(count) for _, count in checks)
+        self._add_heading("Checks", "A check covers only the operations of this test.")
+        if failed:
+            _add_rows(self._section, columns, rows[:failed])
+        _add_rows(_add_details(self._section, f"Held: {len(rows) - failed}"), columns, rows[failed:])
+        unused = [(name, CHECKS[name]) for name, count in checks if count is None]
+        _add_rows(_add_details(self._section, f"Not exercised: {len(unused)}"), ("anomaly", "guarantee"), unused)
 
     def _add_setup(self) -> None:
         run, facts = self._history.run, dict(self._history.run.environment)
         if loads := [sample.load for sample in self._history.of_type(HostObserved)]:
             facts["load per core"] = f"{min(loads):.1f} to {max(loads):.1f}"
+        for topic in self._history.of_type(TopicDescribed):
+            settings = (f"{key}={value}" for key, value in topic.config.items())
+            facts[f"topic {topic.topic}"] = ", ".join((f"replicas={topic.replicas}", *settings))
         note = "A seed repeats the plan of faults. Only the simulator also repeats the timing."
         self._add_table("Setup", note, (), facts.items())
-        add_element(_add_details(self._body, "The scenario"), "pre", scenario_text(run.scenario))
+        add_element(_add_details(self._section, "The scenario"), "pre", scenario_text(run.scenario))
 
 
 def _add_details(parent: Element, summary: str) -> Element:
@@ -285,4 +352,4 @@ def _length(gap: Gap | None) -> float:
 
 
 def _seconds(value: float) -> str:
-    return f"{value:.2f}\N{NO-BREAK SPACE}s"
+    return f"{value:.2f} s"

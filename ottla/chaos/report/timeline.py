@@ -44,8 +44,11 @@ class TimelineDrawing:
         if self._verdict.service is not None:
             self._draw_service(self._verdict.service)
         self._draw_nodes()
-        self._draw_charts()
-        self._draw_partitions()
+        service = self._verdict.service
+        if service is None or any(anomaly.name not in service.possible_causes for anomaly in self._verdict.anomalies):
+            self._draw_charts()
+            self._draw_partitions()
+        self._draw_stalls()
         self._draw_axis()
         for svg in (self._labels, self._plot):
             svg.set("height", f"{self._y:g}")
@@ -132,6 +135,8 @@ class TimelineDrawing:
         rates = [((n + 0.5) * bucket_s, len(latencies[n]) / bucket_s) for n in range(self._width // BUCKET_WIDTH)]
         self._draw_chart("acks per second", rates, is_logarithmic=False)
         self._draw_chart("slowest ack, ms", slowest, is_logarithmic=True)
+
+    def _draw_stalls(self) -> None:
         if samples := self._history.of_type(HostObserved):
             stalls = [(sample.time, 1000 * sample.stall) for sample in samples]
             self._draw_chart("stalls of the host, ms", stalls, is_logarithmic=True)

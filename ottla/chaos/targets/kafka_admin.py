@@ -10,7 +10,7 @@ from ottla.chaos.targets.ports import PartitionLayout
 from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.client import METADATA_VERSION, TRANSACTION_KEY, KafkaClient, metadata_request
 from ottla.client.kafka.errors import raise_for_code
-from ottla.wire.messages import create_topics, delete_records, describe_quorum
+from ottla.wire.messages import create_topics, delete_records, describe_configs, describe_quorum
 from ottla.wire.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
 from ottla.wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 from ottla.wire.messages.metadata import MetadataResponse
@@ -18,6 +18,7 @@ from ottla.wire.schema import Request, Response
 
 QUERY_TIMEOUT_S = 1.0
 CHANGE_TIMEOUT_MS = 15_000
+TOPIC_RESOURCE = 2
 
 R = TypeVar("R", bound=Response)
 
@@ -90,6 +91,16 @@ class KafkaTargetAdmin(KafkaClient):
         request = create_topics.CreateTopicsRequest(topics=(new,), timeout_ms=CHANGE_TIMEOUT_MS)
         (result,) = (await self._call_any(request, create_topics.CreateTopicsResponse, 4)).topics
         raise_for_code(result.error_code, result.error_message, f"topic {topic}")
+
+    async def topic_config(self, topic: str) -> dict[str, str]:
+        """Return the settings of a topic, including the cluster's defaults."""
+        resource = describe_configs.DescribeConfigsResource(
+            resource_type=TOPIC_RESOURCE, resource_name=topic, configuration_keys=None
+        )
+        request = describe_configs.DescribeConfigsRequest(resources=(resource,))
+        (result,) = (await self._call_any(request, describe_configs.DescribeConfigsResponse, 2)).results
+        raise_for_code(result.error_code, result.error_message, f"topic {topic}")
+        return {entry.name: entry.value for entry in result.configs if entry.value is not None}
 
     async def delete_topic(self, topic: str) -> None:
         request = DeleteTopicsRequest(topic_names=(topic,), timeout_ms=CHANGE_TIMEOUT_MS)

@@ -16,7 +16,7 @@ def judge_and_report(history: History, out: Path | None, *, json: bool) -> int:
         verdict = judge_history(history)
         if out is not None:
             write_reports(out, history, verdict)
-    lines = [f"{verdict.result.upper()}: {verdict.explanation}"]
+    lines = [f"{verdict.result.upper()}: {verdict.explanation}", *verdict.weak_settings]
     if verdict.service is not None:
         lines += _service_lines(verdict, verdict.service)
     elif verdict.longest_gap is not None:

@@ -49,6 +49,7 @@ class SeedResult(msgspec.Struct):
     """Identifies the scenario and the code that ran it."""
     features: tuple[str, ...] = ()
     """The features of the scenario that this seed has."""
+    weak_settings: tuple[str, ...] = ()
 
 
 def run_seeds(scenario: ChaosScenario, count: int, jobs: int, state: Path | None) -> list[SeedResult]:
@@ -136,6 +137,7 @@ def _run_seed(scenario: ChaosScenario) -> SeedResult:
         cpu_seconds=time.process_time() - began_s,
         trace=trace,
         features=history.run.scenario.chosen_features,
+        weak_settings=tuple(verdict.weak_settings),
     )
 
 
@@ -168,7 +170,10 @@ def report_seeds(
             f"{faults:,} faults in {virtual_s / 60:,.0f} min of cluster time "
             f"({virtual_s / cpu_s:.0f} times real time per core)."
         )
-    lines = [f"Replay: {command}"] if not_passed else []
+    # After a pass, the settings that only some seeds have chosen are left out.
+    lines = [line for line in worst.weak_settings if not_passed or all(line in seed.weak_settings for seed in results)]
+    if not_passed:
+        lines.append(f"Replay: {command}")
     if out is not None:
         _write_files(scenario, command, out)
         lines.append(f"Report of seed {worst.seed}: {out / PAGE}")

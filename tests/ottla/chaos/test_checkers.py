@@ -169,7 +169,7 @@ def test_an_overloaded_host_does_not_excuse_a_lost_record() -> None:
         (HostObserved(0.6, 0.5, 9.0), "fail"),
         (HostObserved(5, 0.6, 1.0), "fail"),
         (HostObserved(5, 0.0, 2.1), "fail"),
-        (HostObserved(5, 0.0, 9.0), "inconclusive"),
+        (HostObserved(5, 0.0, 9.0), "fail"),
         (HostObserved(20, 17.0, 1.0), "inconclusive"),
     ],
     ids=["earlier", "a short stall", "some load", "much load", "a stall that is recorded after the gap"],
@@ -180,7 +180,7 @@ def test_the_host_excuses_only_the_time_that_it_has_cost(limit: Any, host: HostO
 
 
 @pytest.mark.parametrize(
-    ("host", "result"), [(HostObserved(50, 0.6, 1.0), "fail"), (HostObserved(50, 0.0, 5.0), "inconclusive")]
+    ("host", "result"), [(HostObserved(50, 7.0, 9.0), "fail"), (HostObserved(50, 40.0, 1.0), "inconclusive")]
 )
 @pytest.mark.parametrize(
     "events",
@@ -198,7 +198,7 @@ def test_an_overloaded_host_excuses_a_wait_that_did_not_end(
 
 def test_an_overloaded_host_does_not_excuse_a_record_that_a_reader_has_passed() -> None:
     reader = [ClientStarted(0, "c", reads=True, ordered=False), poll(4, "0a 2c")]
-    assert judge_history(History([*GOOD, *reader, HostObserved(20, 0.0, 5.0)])).result == "fail"
+    assert judge_history(History([*GOOD, *reader, HostObserved(30, 30.0, 5.0)])).result == "fail"
 
 
 def test_checks_of_the_whole_log_have_no_count_without_the_final_read() -> None:
@@ -218,6 +218,16 @@ def test_the_first_rebalance_of_a_group_is_no_downtime(earlier: tuple[int, ...],
     member = [ClientStarted(0, "c", reads=True, group="g"), AssignOp(0, "c", earlier), AssignOp(8, "c", (0,))]
     verdict = judge_history(History([*member, *SENDS, poll(9, "0a 1b 2c"), kill(fault_s, fault_s + 1)]))
     assert sum(len(each.gaps) for each in verdict.downtime if each.client == "g") == gaps
+
+
+@pytest.mark.parametrize(("limit", "anomalies"), [(10, 1), (21, 0)])
+def test_the_limit_of_downtime_applies_to_each_acknowledgement(limit: float, anomalies: int) -> None:
+    """One record is acknowledged every second, so there is no long gap."""
+    run = RunStarted(0, ChaosScenario(guarantees=Guarantees(downtime_seconds=limit)), "", ())
+    sends = [send(0, f"0x{number}", took=number + 0.8) for number in range(21)]
+    verdict = judge_history(History([run, *sends]))
+    assert verdict.checks["downtime"] == anomalies
+    assert all("20.80 s" in anomaly.text for anomaly in verdict.anomalies if anomaly.name == "downtime")
 
 
 def test_a_backlog_from_the_warm_up_is_no_downtime() -> None:

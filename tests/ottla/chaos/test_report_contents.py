@@ -2,10 +2,14 @@
 
 import re
 from collections.abc import Iterable
+from pathlib import Path
+
+from msgspec.structs import replace
 
 from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.history import (
+    ClientStarted,
     ControllerObserved,
     FaultInjected,
     FinalRead,
@@ -121,3 +125,26 @@ def test_the_worst_fault_comes_first_and_no_fault_is_left_out() -> None:
     page = ReportPage(made, judge_history(made)).render_html()
     numbers = re.findall(r'<tr><td><a href="#fault-(\d+)"', page)
     assert [int(each) for each in numbers] == [12, *range(1, 12)]
+
+
+def page_of(*events: HistoryEvent) -> str:
+    made = history(*events)
+    return ReportPage(made, judge_history(made)).render_html()
+
+
+def test_the_times_of_a_failover_leave_out_the_command_of_its_fault() -> None:
+    page = page_of(replace(fault("kill", 1, 4, 9), command_s=2), ControllerObserved(5, 2, 2), layout(6.5, 2, 2, 3))
+    assert "<td>new controller: node 1 → 2</td><td>earlier</td>" in page
+    assert "<td>new leader of partition 0: node 1 → 2</td><td>0.50\N{NO-BREAK SPACE}s</td>" in page
+
+
+def test_the_page_shows_the_settings_and_the_group_of_a_client() -> None:
+    page = page_of(ClientStarted(0, "member-1.1-kafka", group="group-1", settings={"retry.backoff.ms": "20"}))
+    assert "<td>member-1.1-kafka in group-1</td><td>retry.backoff.ms=20</td>" in page
+
+
+def test_the_page_has_the_colours_of_the_console() -> None:
+    console = (Path(__file__).parents[3] / "cluster/console/static/shell.css").read_text(encoding="utf-8")
+    variables = re.findall(r"^  --.*;$", page_of(), re.MULTILINE)
+    assert variables
+    assert [line for line in variables if line not in console] == []

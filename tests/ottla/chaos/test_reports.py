@@ -36,7 +36,7 @@ def test_the_page_shows_failovers_escapes_values_and_links_only_to_itself(tmp_pa
     leaders = [PartitionObserved(0, 0, 1, 0, (1, 2), (1, 2)), PartitionObserved(5.5, 0, 2, 1, (2,), (1, 2))]
     fault = FaultInjected(6, 4, "kill", "leader:0", (1,), "no response")
     check([*SENDS, *leaders, fault, send(4, "3<script>", took=2), *final("0a 1b 2c")], tmp_path)
-    page = (tmp_path / "report.html").read_text(encoding="utf-8")
+    page = (tmp_path / "report.html").read_text(encoding="utf-8").replace("\N{NO-BREAK SPACE}", " ")
     text = re.sub("<.*?>", "", page)
     assert "2.00 s for p on partition 0, after fault #1 kill on node 1 (leader of partition 0)" in text
     assert "<td>new leader of partition 0: node 1 → 2</td><td>1.50" in page

@@ -144,7 +144,8 @@ def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
 
 
 def test_the_documentation_is_complete_and_its_examples_work() -> None:
-    page = (ROOT / "docs/reference/chaos.md").read_text(encoding="utf-8")
+    pages = "docs/reference/chaos.md", "docs/contributing/simulator.md"
+    page = "".join((ROOT / path).read_text(encoding="utf-8") for path in pages)
     tables = (
         ChaosScenario,
         Workload,

@@ -1,0 +1,101 @@
+"""Names the settings that weaken the guarantees, because a test passes with them unless it has the right fault."""
+
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+from ottla.chaos.history import ClientStarted, History, TopicDescribed
+
+LOSSES = ("lost-write", "inconsistent-offsets", "unhandled")
+OUTAGES = ("no-failover", "downtime", "availability", "app-pause")
+REPEATS = ("duplicate", "nonmonotonic-send")
+SCENARIO = "The faults of the scenario `{}` show that."
+
+
+class _Weakness(NamedTuple):
+    setting: str
+    risk: str
+    advice: str
+    """How to put the setting to the test."""
+    anomalies: tuple[str, ...]
+    """What the setting can cause."""
+    faults: tuple[str, ...] = ()
+    """One of these kinds of faults is needed for that. Empty for any."""
+
+
+ACKS = _Weakness(
+    "acks=1", "a leader that fails loses acknowledged records", SCENARIO.format("unsafe-acks"), (*LOSSES, *REPEATS)
+)
+NO_IDEMPOTENCE = _Weakness(
+    "no idempotence",
+    "a retry can duplicate or reorder records",
+    "Only the producers `grpc`, `kafka` and `publish` are checked for duplicates.",
+    REPEATS,
+)
+PAGE_CACHE = _Weakness(
+    "flush.policy=os", "a power cut loses acknowledged records", SCENARIO.format("power-loss"), LOSSES, ("power-cut",)
+)
+UNCLEAN = _Weakness(
+    "unclean.leader.election.enable=true",
+    "a replica that lacks acknowledged records can become the leader",
+    SCENARIO.format("stale-replica"),
+    (*LOSSES, *REPEATS),
+)
+DAMAGE = ("lose-data", "flip-bit", "zero-bytes", "truncate-file", "delete-file", "rot", "damage-at-restart")
+ONE_IN_SYNC = _Weakness(
+    "min.insync.replicas=1",
+    "while the followers are behind, damage to the leader's disk loses acknowledged records",
+    "No scenario shows that, because the test damages disks only while all replicas are in sync.",
+    LOSSES,
+    (*DAMAGE, "damage-at-outage"),
+)
+ONE_REPLICA = _Weakness(
+    "one replica",
+    "a partition stops with its node, and is lost with its disk",
+    "The fault `kill` of the leader, with a limit of downtime, shows the former.",
+    (*LOSSES, *OUTAGES),
+)
+NO_SPARE = _Weakness(
+    "{0} replicas that must all be in sync", "writes stop when one node fails", SCENARIO.format("failover"), OUTAGES
+)
+
+
+def describe_weak_settings(history: History, anomalies: Collection[str]) -> list[str]:
+    """Return a line for each weak setting that can explain one of these anomalies, or for all if there is none."""
+    owners: dict[_Weakness, list[str]] = {}
+    for topic in history.of_type(TopicDescribed):
+        for weakness in _topic_weaknesses(topic):
+            owners.setdefault(weakness, []).append(f"topic {topic.topic}")
+    for client in history.of_type(ClientStarted):
+        for weakness in _client_weaknesses(client):
+            owners.setdefault(weakness, []).append(client.client)
+    kinds, lines = {fault.kind for fault in history.faults}, []
+    for weakness, names in owners.items():
+        text = f"{weakness.setting} ({', '.join(names)}): {weakness.risk}."
+        has_fault = not weakness.faults or not kinds.isdisjoint(weakness.faults)
+        if not anomalies:
+            lines.append(f"Not put to the test: {text} {weakness.advice}")
+        elif has_fault and any(name in anomalies for name in weakness.anomalies):
+            lines.append(f"Can explain the failure: {text}")
+    return lines
+
+
+def _topic_weaknesses(topic: TopicDescribed) -> Iterator[_Weakness]:
+    in_sync = topic.config.get("min.insync.replicas", "")
+    if topic.replicas == 1:
+        yield ONE_REPLICA
+    elif in_sync == "1":
+        yield ONE_IN_SYNC
+    elif in_sync.isdecimal() and int(in_sync) >= topic.replicas:
+        yield NO_SPARE._replace(setting=NO_SPARE.setting.format(topic.replicas))
+    if topic.replicas > 1 and topic.config.get("unclean.leader.election.enable", "").lower() == "true":
+        yield UNCLEAN
+    if topic.config.get("flush.policy") == "os":
+        yield PAGE_CACHE
+
+
+def _client_weaknesses(client: ClientStarted) -> Iterator[_Weakness]:
+    acks = client.settings.get("request.required.acks", client.settings.get("acks"))
+    if client.client.endswith("acks-1") or acks in ("0", "1"):
+        yield ACKS._replace(setting=f"acks={0 if acks == '0' else 1}")
+    if not client.idempotent or client.settings.get("enable.idempotence") == "false":
+        yield NO_IDEMPOTENCE
