@@ -331,7 +331,7 @@ class HostObserved(HistoryEvent, frozen=True, tag="host"):
     """Measures how busy the host is."""
 
     stall: Time
-    """The seconds by which the test's own timer was late."""
+    """The seconds by which the test's own timers were late in all, since the last sample about a second ago."""
     load: float
     """The load average per core."""
 

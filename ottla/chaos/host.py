@@ -21,12 +21,12 @@ def describe_host(*packages: str) -> dict[str, str]:
 
 
 async def observe_host(recorder: HistoryRecorder) -> None:
-    """Record the load, and the longest delay of a timer, once a second until cancelled."""
+    """Record the load, and the sum of a timer's delays, once a second until cancelled."""
     while True:
         stall, began = 0.0, recorder.now()
         while recorder.now() - began < SAMPLE_S:
             due = recorder.now() + TICK_S
             await asyncio.sleep(TICK_S)
-            stall = max(stall, recorder.now() - due)
+            stall += max(0.0, recorder.now() - due)
         load = os.getloadavg()[0] / (os.cpu_count() or 1)
         recorder.record(HostObserved(recorder.now(), round(stall, 3), round(load, 2)))

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from ottla.chaos.history import History, HostObserved
 
-STALL_S = 0.5
-"""Shorter stalls of the test's own process are normal."""
+STALL_MIN_S, STALL_WARNING_S = 0.2, 0.5
+"""Within a sample, shorter stalls of the test's own process are normal, or not worth a warning."""
 LOAD_MAX = 2.0
 SAMPLE_S = 1.0
 WAIT_DELAY_SHARE = 0.5
@@ -16,7 +16,7 @@ def host_delay_s(history: History, start: float, end: float) -> float:
     samples = [
         sample for sample in history.of_type(HostObserved) if start <= sample.time <= end + SAMPLE_S + sample.stall
     ]
-    return sum(sample.stall for sample in samples if sample.stall >= STALL_S)
+    return sum(sample.stall for sample in samples if sample.stall >= STALL_MIN_S)
 
 
 def host_delayed_wait(history: History, end: float, limit_s: float | None = None) -> bool:
@@ -32,7 +32,7 @@ def host_warnings(history: History) -> Iterator[str]:
     """Return a sentence about the longest stall and one about the highest load, if they are not normal."""
     samples = history.of_type(HostObserved)
     stalled = max(samples, key=lambda sample: sample.stall, default=None)
-    if stalled is not None and stalled.stall >= STALL_S:
+    if stalled is not None and stalled.stall >= STALL_WARNING_S:
         yield f"The test itself could not run for {stalled.stall:.1f} s at {stalled.time:.0f} s, which adds to gaps."
     load = max((sample.load for sample in samples), default=0.0)
     if load > LOAD_MAX:
