@@ -15,7 +15,7 @@ It must never happen that a slow result is called lost, or that an instance stay
 import asyncio
 import random
 from collections import Counter
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 
 from ottla.chaos.apps.commands import IdCommand
@@ -236,10 +236,9 @@ class ServiceUnderTest:
             began = self._recorder.now()
             await self._input.send_burst(self._burst)
             # A backlog that the service has not fetched yet would prove nothing.
-            with suppress(TimeoutError):
-                async with asyncio.timeout(FIRST_RESULT_S):
-                    while not self.ledger.has_finished_input_since(began):
-                        await self._look_again(LOOK_EVERY_S)
+            deadline = self._recorder.now() + FIRST_RESULT_S
+            while not self.ledger.has_finished_input_since(began) and self._recorder.now() < deadline:
+                await self._look_again(LOOK_EVERY_S)
             await self._look_again(BACKLOG_S)
             if self.ledger.is_half_left(began, self._input.unanswered) or self._burst >= self._input.burst_max:
                 return

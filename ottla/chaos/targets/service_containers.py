@@ -16,6 +16,13 @@ from ottla.common.concurrency import run_uncancelled
 from ottla.lab.nodes import Action
 
 NUMBER_LABEL = "com.docker.compose.container-number"
+RUN_SCRIPT = 'trap exit TERM; echo $$; eval "$1"'
+"""Docker cannot end a command, so the first line tells the test which process group to signal.
+
+Because of the trap, the shell outlives its children. Process 1 would otherwise inherit them, and PostgreSQL ends all
+its connections if one of its children has died of a signal.
+"""
+END_SCRIPT = 'kill -TERM -"$1"; for _ in 1 2 3; do kill -0 -"$1" || exit 0; sleep 1; done; kill -KILL -"$1"'
 
 
 class ServiceContainers:
@@ -100,8 +107,7 @@ class ServiceContainers:
     async def run_command(self, command: str, service: str, timeout_s: float) -> ShellResult:
         if not service:
             return await run_shell(command, timeout_s, client_environment(self._target.kafka, self._target.grpc))
-        # Docker cannot end a command, so its first line tells the test which process group to kill.
-        words, output = ["sh", "-c", 'echo $$; eval "$1"', "sh", command], bytearray()
+        words, output = ["sh", "-c", RUN_SCRIPT, "sh", command], bytearray()
         execute = partial(self._project.execute, self._command_containers[service], words, output)
         try:
             async with asyncio.timeout(timeout_s):
@@ -118,6 +124,6 @@ class ServiceContainers:
         def kill() -> None:
             # A paused container takes no command. The command has ended with a container that is down.
             if pid.isdigit() and api.inspect_container(container)["State"]["Status"] == "running":
-                self._project.execute(container, ["sh", "-c", f"kill -KILL -{int(pid)}"])
+                self._project.execute(container, ["sh", "-c", END_SCRIPT, "sh", pid.decode()])
 
         await self._project.in_thread(f"a command may still run in {service}", kill)

@@ -1,12 +1,15 @@
 """Which containers of a compose project count as nodes, and at which addresses a test reaches them."""
 
+import subprocess
 from typing import Any
 
+import psutil
 import pytest
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.targets.compose import Listener, client_address, running_nodes
 from ottla.chaos.targets.compose_project import ONE_OFF_LABEL, SERVICE_LABEL, refuse_other_test, service_of
+from ottla.chaos.targets.service_containers import END_SCRIPT, RUN_SCRIPT
 
 SERVER = "ottla server --config /etc/ottla/node.toml"
 OUR_NODE = [Listener(9093, "KAFKA_HOST", "192.168.1.5", 19291), Listener(9092, "KAFKA", "node1", 9092)]
@@ -54,3 +57,16 @@ def test_a_second_test_is_refused() -> None:
 )
 def test_a_test_uses_a_listener_that_it_can_reach(listeners: list[Listener], published: Any, address: str) -> None:
     assert client_address(listeners, "KAFKA", published) == address
+
+
+@pytest.mark.needs("linux")
+def test_an_ended_command_leaves_no_child_to_process_1() -> None:
+    command = "sh -c 'echo $$; exec sleep 600'; echo continued"
+    words = ["sh", "-c", RUN_SCRIPT, "sh", command]
+    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True, start_new_session=True) as shell:
+        assert shell.stdout is not None
+        group, child = shell.stdout.readline().strip(), int(shell.stdout.readline())
+        with subprocess.Popen(["sh", "-c", END_SCRIPT, "sh", group]):
+            assert shell.wait() >= 0, "the shell has died of a signal, and has not waited for its child"
+        assert not psutil.pid_exists(child)
+        assert not shell.stdout.read()
