@@ -55,7 +55,9 @@ def test_a_service_gets_its_verdict_and_keeps_its_containers(
             command = "chaos", "run", f"{service}.toml", "--yes", "--out", "/report"
             with_overlay("run", "--rm", "-T", "--volume", f"{tmp_path}:/report", *command, code=1 if anomalies else 0)
             verdict = json.loads((tmp_path / "verdict.json").read_bytes())
-            assert {anomaly["name"] for anomaly in verdict["anomalies"]} == anomalies
+            # After a pause or a cut, an instance that has committed first also sends its last results too late.
+            possible = {"effect-order"} if mistake == "commit-first" else set()
+            assert {anomaly["name"] for anomaly in verdict["anomalies"]} - possible == anomalies
             assert container_states() == dict.fromkeys(containers, "running")
         finally:
             compose("down", "--volumes", "--timeout", "0", "--remove-orphans")
