@@ -40,7 +40,8 @@ WORKDIR /var/lib/ottla
 VOLUME /var/lib/ottla
 ENV OTTLA_LOG_DIR=/var/lib/ottla
 EXPOSE 8080 9090 9092 9190 10190
+# A busy laptop may need minutes for the first start; the first success ends that period.
 # One slow response of a busy host is tolerated. A node that stops serving is reported as unhealthy within 15 s.
-HEALTHCHECK --interval=4s --timeout=5s --start-period=30s --retries=2 CMD ["ottla-ready"]
+HEALTHCHECK --interval=4s --timeout=5s --start-period=5m --retries=2 CMD ["ottla-ready"]
 ENTRYPOINT ["ottla"]
 CMD ["server", "--config", "/etc/ottla/node.toml"]
