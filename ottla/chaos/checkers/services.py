@@ -207,14 +207,16 @@ class ServiceChecker:
         """Return two sentences about all anomalies with the name of the first: what has happened, and when."""
         name = anomalies[0].name
         similar = [anomaly for anomaly in anomalies if anomaly.name == name]
-        count, largest = sum(len(anomaly.ids) for anomaly in similar), max(similar, key=lambda other: len(other.ids))
-        inputs = [self._ledger.inputs[input_id] for input_id in largest.ids]
+        count = sum(len(anomaly.ids) for anomaly in similar)
+        # A mistake that needs no fault is the more important news, and the faults may have nothing to do with it.
+        main = max(similar, key=lambda anomaly: (anomaly.fault is None, len(anomaly.ids)))
+        inputs = [self._ledger.inputs[input_id] for input_id in main.ids]
         if name == "app-stalled" or count == 1:
             which, inputs = "It was" if count == 1 else "The first was", inputs[:1]
         else:
             which = "All were" if len(similar) == 1 else f"{len(inputs):,} of them {'were' if inputs[1:] else 'was'}"
         what = f"{count:,} of {len(self._acknowledged):,} {self._inputs} {self._symptom(name)}"
-        return f"{what}. {which} sent {_when(largest.fault, inputs)}."
+        return f"{what}. {which} sent {_when(main.fault, inputs)}."
 
     def success(self) -> str:
         """Return the beginning of a sentence about the promises that have held."""
