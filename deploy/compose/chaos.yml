@@ -1,10 +1,10 @@
 # Runs `ottla chaos` in a container, against the running cluster of docker-compose.yml, also a secure one:
 #   docker compose -f docker-compose.yml -f deploy/compose/chaos.yml run --rm chaos run failover
-# The report is then in ./chaos-report.
+# The report is then in ./chaos-report. The file also works with your own project (docs/guides/chaos-services.md).
 #
 # THIS CONTAINER GETS DOCKER'S SOCKET, WHICH MEANS FULL CONTROL OF THIS MACHINE. It uses the socket to kill, pause and
-# restart the nodes, and to start short-lived containers with CAP_NET_ADMIN that drop the packets between them.
-# On a secure cluster, it also reads the admin's login from a node's container.
+# restart the nodes and the service under test, to run the scenario's commands, and to start short-lived containers with
+# CAP_NET_ADMIN that drop packets. It reads the nodes' listeners, and on a secure cluster also the admin's login.
 services:
   # It has no `depends_on`: with other files than those of `up`, compose would recreate the nodes.
   chaos:

@@ -1,5 +1,6 @@
 """The checker of services finds each broken promise in a hand-written history, and never guesses."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from ottla.chaos.checkers.ledger import Ledger
 from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.plan import plan_faults
+from ottla.chaos.faults.support import target_types
 from ottla.chaos.history import (
     AppFinished,
     AppLogged,
@@ -25,6 +27,7 @@ from ottla.chaos.scenario import AppResults, FaultRule
 from ottla.chaos.scenario_files import parse_scenario, scenario_text
 from ottla.client.records import ConsumerRecord
 from tests.support.bad_services import BAD_SERVICES, PAYMENTS, PROBE, REQUESTS, history, result, sent
+from tests.support.tracked import ROOT
 
 LEGAL = {
     "a redelivery": history(result(1, 5, 2), result(2, 5.1)),
@@ -177,3 +180,18 @@ def test_a_rule_with_once_needs_one_of_its_kinds(kinds: tuple[str, ...], once: b
         for event in history(result(2, 5))
     ]
     assert judge_history(History(events)).result == expected
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/guides/chaos-services.md"])
+def test_the_documented_scenarios_are_valid(page: str) -> None:
+    texts = re.findall(r"```toml\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.DOTALL)
+    assert texts
+    for scenario in map(parse_scenario, texts):
+        assert plan_faults(scenario, 0)
+        assert "compose" in target_types(scenario)
+
+
+def test_the_verdict_says_if_a_mistake_needs_no_fault() -> None:
+    repeats = result(1, 1.5, 2), result(2, 5), result(2, 6, 2), sent(3), result(3, 5), result(3, 6, 2)
+    explanation = judge_history(History(history(*repeats, promise="exactly-once"))).explanation
+    assert explanation.endswith("1 of them was sent from 1.0 s on, unrelated to a fault.")
