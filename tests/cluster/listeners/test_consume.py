@@ -43,7 +43,9 @@ class Idle:
         self.changed = asyncio.Event()
         self.state = ConsumerState()
         self.commits = SimpleNamespace(have_outcomes=False)
-        self.partitions = SimpleNamespace(refusal=lambda: None, changes=0, claimed=0)
+        self.partitions = SimpleNamespace(
+            refusal=lambda: None, changes=0, claimed=0, lost=SimpleNamespace(error=lambda: None)
+        )
 
     def check_rights(self) -> None:
         pass

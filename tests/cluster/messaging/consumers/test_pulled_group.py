@@ -34,6 +34,12 @@ class Leaver:
         return [], []
 
 
+def mock_consumer() -> Mock:
+    consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
+    consumer.partitions.lost.error.return_value = None
+    return consumer
+
+
 def test_an_idle_group_leaves_once_without_blocking(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pulled_group, "IDLE_S", 0.0)
 
@@ -48,7 +54,7 @@ def test_an_idle_group_leaves_once_without_blocking(monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.virtual_time
 async def test_an_acknowledgement_can_be_repeated_after_its_call_was_cancelled() -> None:
-    consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
+    consumer = mock_consumer()
     consumer.commits.take_outcomes.return_value = ["id"], []
     group = PulledGroup(consumer, Mock())
     with pytest.raises(TimeoutError):
@@ -63,7 +69,7 @@ async def test_an_acknowledgement_can_be_repeated_after_its_call_was_cancelled()
 async def test_settled_leases_are_forgotten_before_their_deadline() -> None:
     """A deadline may be twelve hours away."""
 
-    consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
+    consumer = mock_consumer()
     consumer.commits.take_outcomes.return_value = [], []
     consumer.take_records.side_effect = ([Mock(ack_id=f"{number}", size=1)] for number in range(100))
     group = PulledGroup(consumer, Mock())
@@ -80,7 +86,7 @@ async def test_settled_leases_are_forgotten_before_their_deadline() -> None:
 
 @pytest.mark.virtual_time
 async def test_a_disconnect_ends_the_wait_of_a_repeated_pull() -> None:
-    consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
+    consumer = mock_consumer()
     consumer.take_records.return_value = []
     consumer.partitions.refusal.return_value = None
     group, loop = PulledGroup(consumer, Mock()), asyncio.get_running_loop()
