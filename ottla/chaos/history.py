@@ -296,14 +296,14 @@ class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
     """The observed effect; empty if there was none."""
     lasting: bool = False
     """The service must become normal again while the fault lasts."""
-    instance: str = ""
-    """The instance of the service under test, if the fault hit that instead of nodes."""
+    instances: tuple[str, ...] = ()
+    """The instances of the service under test, if the fault hit those instead of nodes."""
     command_s: Time = 0
     """How long the command took that began the fault. The fault took effect at an unknown moment of that time."""
 
     def __str__(self) -> str:
-        if self.instance:
-            return f"{self.kind} on {self.instance} at {self.start:.1f} s"
+        if self.instances:
+            return f"{self.kind} on {', '.join(self.instances)} at {self.start:.1f} s"
         role = "" if self.role.startswith(("any", "all", "node")) else f" ({self.role.replace(':', ' of partition ')})"
         nodes = f"node{'s' * (len(self.nodes) > 1)} {', '.join(map(str, self.nodes))}"
         return f"{'lasting ' * self.lasting}{self.kind} on {nodes}{role} at {self.start:.1f} s"

@@ -6,7 +6,7 @@ TimeoutError. A loop that connects, fails and tries again must therefore not hol
 """
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Coroutine, Iterable
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -64,3 +64,13 @@ def cancelled_by_us() -> bool:
     """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
+
+
+async def run_to_their_ends(work: Iterable[Awaitable[T]]) -> list[T]:
+    """Run all at once, and return their results. The first error is raised only when all have ended."""
+    results = []
+    for result in await asyncio.gather(*work, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
+        results.append(result)
+    return results

@@ -1,10 +1,10 @@
 """The interface through which tests and chaos runs inject faults into embedded, simulated and real nodes."""
 
-import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple, Protocol
 
 from ottla.client.records import TopicPartition
+from ottla.common.concurrency import run_to_their_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.interception import Interception
 
@@ -66,9 +66,7 @@ class FaultTarget(Protocol):
 
 async def perform_on_all(target: FaultTarget, action: Action, nodes: Iterable[int]) -> None:
     """Perform an action on several nodes at once. An error for one node does not keep it from the others."""
-    for error in await asyncio.gather(*(target.perform(action, node) for node in nodes), return_exceptions=True):
-        if error is not None:
-            raise error
+    await run_to_their_ends(target.perform(action, node) for node in nodes)
 
 
 class Nodes(FaultTarget, Protocol):

@@ -16,7 +16,7 @@ from ottla.chaos.history import (
 from ottla.chaos.scenario import AppInput, AppResults, AppWorkload, ChaosScenario, FaultRule
 from tests.ottla.chaos.histories import GOOD
 
-KILL = FaultInjected(4, 2.5, "kill", "app", (), "1 input was in flight", instance="billing-1")
+KILL = FaultInjected(4, 2.5, "kill", "app", (), "1 input was in flight", instances=("billing-1",))
 INVOICES = AppResults(topic="invoices", key=True)
 PAYMENTS = AppResults(command="psql")
 REQUESTS: dict[str, Any] = {"input": AppInput("curl"), "value": "$n"}

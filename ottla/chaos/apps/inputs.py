@@ -89,7 +89,7 @@ class RecordInput(_Inputs):
 class CommandInput(_Inputs):
     """Runs the input command again and again. Each run waits for the previous one, except in a burst."""
 
-    burst_max = 40
+    burst_max = 20
 
     def __init__(self, workload: AppWorkload, command: IdCommand, first_id: int, recorder: HistoryRecorder) -> None:
         assert workload.input is not None

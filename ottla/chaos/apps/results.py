@@ -19,6 +19,8 @@ from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord, TopicPartition
 
 QUERY_EVERY_S = 1.0
+WITHOUT_ID_MAX = 40
+"""If the first so many results all lack an id, the scenario is wrong."""
 FIRST_IDS = range(10**9, 2 * 10**9)
 """A test's first id is one of these, so that all its ids have ten digits and fit a signed 32-bit integer."""
 _TEST_ID = re.compile(rb"(?<!\d)\d{10}(?!\d)")
@@ -64,6 +66,7 @@ class TopicResults:
         """A clause about the latest poll if that has failed, otherwise empty."""
         self.without_id = ""
         """A clause about the first record that had no id."""
+        self._count_without_id = 0
 
     async def skip_old(self, partitions: Sequence[TopicPartition]) -> None:
         """Begin at the current ends of the topics' partitions. Raises ClientError."""
@@ -90,16 +93,23 @@ class TopicResults:
         is_dead_letter = record.topic != self._results.topic
         place = self._dead_letters if is_dead_letter else self._results
         if not (result_id := id_of_dead_letter(record) if isinstance(place, str) else id_in(record, place)):
-            content = f"key {record.key!r:.80}, value {record.value!r:.{ERROR_MAX}}"
-            self.without_id = (
-                self.without_id or f"a record of {record.topic} has no id where the scenario says ({content})"
-            )
+            self._note_missing_id(record, place)
             return
         self._counts[record.topic, result_id] += 1
         count, now = self._counts[record.topic, result_id], self._recorder.now()
         self._recorder.record(
             AppResultSeen(now, result_id, count, now, record.partition, record.offset, is_dead_letter)
         )
+
+    def _note_missing_id(self, record: ConsumerRecord, place: AppResults | str) -> None:
+        if not self.without_id:
+            key, value = ((part or b"")[:ERROR_MAX].decode(errors="replace") for part in (record.key, record.value))
+            keys = ("key", "header", "pointer", "regex") if isinstance(place, AppResults) else ()
+            setting = next((f"`{name}`" for name in keys if getattr(place, name)), "`dead_letters`")
+            self.without_id = f"{setting} finds no id in a record of {record.topic} (key: {key}, value: {value})"
+        self._count_without_id += record.topic == self._results.topic
+        if self._count_without_id >= WITHOUT_ID_MAX and not self._counts:
+            raise ChaosError(f"{self.without_id}: correct the scenario")
 
     async def read_to_end(self, timeout_s: float) -> None:
         """Wait until everything is recorded that was written so far. Raises ChaosError, ClientError.

@@ -4,7 +4,7 @@ A test has four phases. `checkers/ledger.py` defines the terms, and decides from
 
 1. Warm-up: inputs flow until every partition has finished one. Otherwise the test ends without a fault.
 2. Faults: each waits until the service has caught up. Then bursts of inputs give it a backlog, so that the fault meets
-   records in flight, however fast the service is.
+   records in flight. A service that is too fast for that gets a stream of inputs while the fault begins.
 3. Probes: inputs continue after the last fault, until every partition has finished one of them. What was delivered
    again because of that fault has then been processed, too.
 4. Quiet period: the test notes the group's offsets, waits until no result has come for a while, and reads to the end.
@@ -15,6 +15,7 @@ It must never happen that a slow result is called lost, or that an instance stay
 import asyncio
 import random
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 
@@ -33,6 +34,7 @@ from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
+from ottla.common.concurrency import run_to_their_ends
 from ottla.errors import ErrorCode
 from ottla.lab.nodes import Action
 
@@ -41,6 +43,8 @@ FIRST_RESULT_S = 2.0
 LOOK_EVERY_S = 0.02
 BACKLOG_S = 0.25
 """Half of a burst must be left in each partition after this time, so that the rest outlasts the start of a fault."""
+STREAM_STEP, STREAM_START_S, STREAM_S = 10, 10.0, 1.5
+"""A stream has so many inputs in each step, may need so long until the first are accepted, and then lasts so long."""
 SESSION_MARGIN_S = 3.0
 """A pause exceeds the session timeout by this time, in which the group rebalances."""
 DELAY_FACTOR = 1.5
@@ -89,6 +93,9 @@ class ServiceUnderTest:
         self._ends = Counter[str]()
         """How often each instance has ended by itself."""
         self._stop, self._is_ready, self._has_stalled = asyncio.Event(), False, False
+        self._tasks: asyncio.TaskGroup
+        self._streaming: asyncio.Task[None] | None = None
+        self._stream_until = 0.0
         self._running: asyncio.Task[None]
         self._sending: asyncio.Task[None]
         self._input: RecordInput | CommandInput
@@ -114,13 +121,16 @@ class ServiceUnderTest:
             await self._find_or_create(topic, partitions, replicas)
         await self.instances.open(self._target)
         connected = asyncio.Event()
-        self._running = tasks.create_task(self._run(connected))
+        self._tasks, self._running = tasks, tasks.create_task(self._run(connected))
         await connected.wait()
         if not await self._catch_up(PROBES_MIN):
-            raise ChaosError(
-                f"the service did not work within {self._timeout_s:g} s, before any fault: {await self._obstacle()}"
-            )
+            raise ChaosError(f"the warm-up has failed after {self._timeout_s:g} s: {await self._obstacle()}")
         self._is_ready = True
+        if idle := self._idle_instances():
+            self._warn(
+                f"Only {len(self.instances.names) - idle} partition(s) of {self._app.topics[0]} had inputs, so "
+                f"{idle} instance(s) were idle, and each fault of the service hit {idle + 1} at once."
+            )
 
     async def _find_or_create(self, topic: str, partitions: int, replicas: int) -> None:
         admin, node = self._target.admin, self._target.ids[0]
@@ -232,7 +242,7 @@ class ServiceUnderTest:
         return not self._has_stalled
 
     async def build_backlog(self) -> None:
-        while True:
+        while self._burst < self._input.burst_max:
             began = self._recorder.now()
             await self._input.send_burst(self._burst)
             # A backlog that the service has not fetched yet would prove nothing.
@@ -240,50 +250,78 @@ class ServiceUnderTest:
             while not self.ledger.has_finished_input_since(began) and self._recorder.now() < deadline:
                 await self._look_again(LOOK_EVERY_S)
             await self._look_again(BACKLOG_S)
-            if self.ledger.is_half_left(began, self._input.unanswered) or self._burst >= self._input.burst_max:
+            if self.ledger.is_half_left(began, self._input.unanswered):
                 return
             self._burst *= 2
+        # No burst outlasts the start of a fault, so inputs must keep coming while it begins.
+        accepted = self.ledger.probes + FIRST_BURST
+        self._stream_until = self._recorder.now() + STREAM_START_S + STREAM_S
+        if self._streaming is None or self._streaming.done():
+            self._streaming = self._tasks.create_task(self._stream())
+        await wait_while(lambda: self.ledger.probes < accepted, STREAM_START_S, self._recorder)
+        await self._look_again(BACKLOG_S)
+        self._stream_until = self._recorder.now() + STREAM_S
+        await self._input.send_burst(STREAM_STEP)
 
-    def _backlog(self, since: float) -> int:
-        return self._input.unanswered + sum(sent.start >= since for sent in self.ledger.waiting.values())
+    async def _stream(self) -> None:
+        while self._recorder.now() < self._stream_until:
+            await self._input.send_burst(STREAM_STEP)
+            await asyncio.sleep(LOOK_EVERY_S)
 
     async def _look_again(self, after_s: float) -> None:
         await asyncio.sleep(after_s)
         if self._query is not None:
             await self._query.refresh()
 
-    def next_instance(self, rng: random.Random) -> str:
+    def next_instances(self, rng: random.Random) -> tuple[str, ...]:
         # They take turns: the last one may still be starting, while the others do its work.
-        self._victims = self._victims or rng.sample(self.instances.names, len(self.instances.names))
-        self._victims.append(self._victims.pop(0))
-        return self._victims[-1]
+        names = self.instances.names
+        self._victims = self._victims or rng.sample(names, len(names))
+        count = self._idle_instances() + 1
+        chosen, self._victims = self._victims[:count], self._victims[count:] + self._victims[:count]
+        return tuple(sorted(chosen))
 
-    async def apply_fault(self, kind: str, instance: str, injection: Injection) -> str:
-        in_flight = f"{self._backlog(self.ledger.faults_ended_at):,} inputs were in flight"
+    def _idle_instances(self) -> int:
+        """Return how many instances can have no partition with inputs. The test cannot know which, so a fault hits one
+        more than that.
+        """
+        return 0 if self._app.input else max(0, len(self.instances.names) - len(self.ledger.progress_at))
+
+    async def apply_fault(self, kind: str, instances: Sequence[str], injection: Injection) -> str:
+        count = len(self.ledger.waiting) + self._input.unanswered
+        evidence = f"{count:,} input{' was' if count == 1 else 's were'} in flight"
         silence_s = max(injection.seconds, self._app.session_timeout_seconds + SESSION_MARGIN_S)
         async with self._has_fault:
+            # An instance that has ended by itself cannot get a fault.
+            await self._perform("start", [name for name in await self.instances.ended() if name in instances])
             if kind == "isolate":
-                assert isinstance(self.instances, ContainerInstances)
                 try:
-                    is_cut = await self.instances.cut_off(instance, is_cut=True)
+                    is_cut = await self._cut_off(instances, is_cut=True)
                     await injection.hold(silence_s)
                 finally:
-                    await self.instances.cut_off(instance, is_cut=False)
-                return f"{in_flight}, and its connections to the nodes timed out" if is_cut else ""
+                    await self._cut_off(instances, is_cut=False)
+                return f"{evidence}, and connections to the nodes timed out" if is_cut else ""
             begin, end = ACTIONS[kind]
-            # An instance that has ended by itself cannot get a fault.
-            if instance in await self.instances.ended():
-                await self.instances.perform("start", instance)
-            await self.instances.perform(begin, instance)
             try:
+                await self._perform(begin, instances)
                 await injection.hold(silence_s if kind == "pause" else injection.seconds)
             finally:
-                await self.instances.perform(end, instance)
-            return in_flight
+                await self._perform(end, instances)
+            return evidence
+
+    async def _perform(self, action: Action, instances: Sequence[str]) -> None:
+        await run_to_their_ends(self.instances.perform(action, name) for name in instances)
+
+    async def _cut_off(self, instances: Sequence[str], *, is_cut: bool) -> bool:
+        containers = self.instances
+        assert isinstance(containers, ContainerInstances)
+        return all(await run_to_their_ends(containers.cut_off(name, is_cut=is_cut) for name in instances))
 
     async def finish_app(self) -> None:
         """Send the probes, wait for the last results, and record the end. Raises OttlaError."""
         self._has_stalled = self._has_stalled or not await self._catch_up(PROBES_MIN)
+        if self._streaming is not None:
+            await asyncio.wait([self._streaming])
         self._stop.set()
         await asyncio.wait([self._sending])
         if self.ledger.probes < PROBES_MIN and not self.ledger.waiting:

@@ -42,7 +42,7 @@ CAUSES_OF_LOST_REQUESTS = (
     "The service answers a request before its record is acknowledged.",
     "The input command prints the id of a request that has failed, as `curl` without `-f` allows.",
 )
-PAST_TENSES = {"kill": "was killed", "pause": "was paused", "restart": "was restarted", "isolate": "was cut off"}
+PARTICIPLES = {"kill": "killed", "pause": "paused", "restart": "restarted", "isolate": "cut off"}
 LONGER_PAUSE_UNSEEN_S = 3.0
 """If a command showed results later than this, it had failed or hung."""
 
@@ -140,14 +140,17 @@ class ServiceChecker:
                     latest[result.partition] = sent, result
 
     def _measure_pauses(self) -> Iterator[Gap]:
-        waits = defaultdict[int, list[Wait]](list)
+        waits, faults = defaultdict[int, list[Wait]](list), self._history.faults
         for sent in self._ledger.inputs.values():
             if sent.status != "ok":
                 waits[sent.partition].append(Wait(sent.time, sent.start, succeeded=False))
             elif result := self._ledger.finished.get(sent.id):
                 waits[sent.partition].append(Wait(max(result.time, sent.start), sent.start, succeeded=True))
         for partition, partition_waits in sorted(waits.items()):
-            yield from find_gaps(self._name, partition, sorted(partition_waits), self._history.faults)
+            for pause in find_gaps(self._name, partition, sorted(partition_waits), faults):
+                # The inputs of a burst may already wait for a while when their fault begins.
+                during = next((fault for fault in faults if pause.start <= fault.start < pause.end), pause.fault)
+                yield msgspec.structs.replace(pause, fault=during)
 
     def _certain_length(self, pause: Gap) -> float:
         """Return how long a pause has lasted at least. Its last result may have been there before the test saw it."""
@@ -225,7 +228,12 @@ class ServiceChecker:
         if app.longest_pause_seconds is not None:
             promises.append(f"without a pause above {app.longest_pause_seconds:g} s")
         name = self._name.replace("the ", "The ", 1)
-        return f"{name} handled all {len(self._acknowledged):,} {self._inputs} {', '.join(promises)}"
+        dead_letters = f" ({count:,} as dead letters)" if (count := self._dead_letters()) else ""
+        return f"{name} handled all {len(self._acknowledged):,} {self._inputs}{dead_letters} {', '.join(promises)}"
+
+    def _dead_letters(self) -> int:
+        finished = self._ledger.finished
+        return sum(sent.id in finished and finished[sent.id].is_dead_letter for sent in self._acknowledged)
 
     def doubts(self) -> Iterator[str]:
         """Return the reasons why the absence of anomalies proves nothing."""
@@ -233,8 +241,13 @@ class ServiceChecker:
             yield "The results of the service were not read at the end."
         if not any(self._ledger.results.get(sent.id) for sent in self._acknowledged):
             yield "No input of the service had a result."
-        if self._history.faults and not any(self._in_flight()):
-            yield "No fault met records in flight, because the service had finished them all: raise `rate` in [app]."
+        met = list(zip(self._history.faults, self._in_flight(), strict=True))
+        of_service = [count for fault, count in met if fault.instances]
+        if met and not any(of_service or [count for _, count in met]):
+            yield (
+                f"No fault {'of the service ' * bool(of_service)}met records in flight: raise `seconds`, or "
+                f"{'use a faster command for input' if self._app.input else 'set `rate = 500` in [app]'}."
+            )
         if self._app.promises_order:
             yield from self._doubts_about_order()
         for pause in self._pauses_above_limit():
@@ -255,25 +268,27 @@ class ServiceChecker:
         """Count for each fault the inputs since the previous one that were certainly unfinished when it began."""
         finished, counts, since = self._ledger.finished, [], 0.0
 
-        def is_open(sent: AppRecordSent, time: float) -> bool:
-            if sent.id in finished:
-                return finished[sent.id].after >= time
-            return sent.status == "ok" or sent.time >= time
+        def is_open(sent: AppRecordSent, fault: FaultInjected) -> bool:
+            if sent.status != "ok":
+                return sent.time >= fault.start
+            if fault.instances and fault.kind == "kill" and sent.partition < 0 and sent.time > fault.time:
+                # The command has not reached the service before the kill, but its successor.
+                return False
+            return sent.id not in finished or finished[sent.id].after >= fault.start
 
         for fault in self._history.faults:
             inputs = self._ledger.inputs.values()
-            counts.append(sum(since <= sent.start <= fault.start and is_open(sent, fault.start) for sent in inputs))
+            counts.append(sum(since <= sent.start <= fault.start and is_open(sent, fault) for sent in inputs))
             since = fault.start
         return counts
 
     def outcome(self, anomalies: Sequence[Anomaly]) -> ServiceOutcome:
         """Return the figures for the verdict."""
-        finished = self._ledger.finished
         causes = CAUSES | ({"unhandled": CAUSES_OF_LOST_REQUESTS + CAUSES["unhandled"]} if self._app.input else {})
         return ServiceOutcome(
             inputs=len(self._acknowledged),
             repeated=sum(1 for _ in self._repeated()),
-            dead_letters=sum(sent.id in finished and finished[sent.id].is_dead_letter for sent in self._acknowledged),
+            dead_letters=self._dead_letters(),
             in_flight=self._in_flight(),
             pauses=self._pauses,
             possible_causes={anomaly.name: causes[anomaly.name] for anomaly in anomalies if anomaly.name in causes},
@@ -281,10 +296,10 @@ class ServiceChecker:
 
 
 def _what_happened(fault: FaultInjected) -> str:
-    if fault.kind not in PAST_TENSES or len(fault.nodes) > 1:
+    if fault.kind not in PARTICIPLES or len(fault.nodes) > 1:
         return f"the {fault}"
-    victim = f"`{fault.instance}`" if fault.instance else f"node {fault.nodes[0]}"
-    return f"{victim} {PAST_TENSES[fault.kind]} at {fault.start:.1f} s"
+    victims = " and ".join(f"`{name}`" for name in fault.instances) or f"node {fault.nodes[0]}"
+    return f"{victims} {'were' if fault.instances[1:] else 'was'} {PARTICIPLES[fault.kind]} at {fault.start:.1f} s"
 
 
 def _when(fault: FaultInjected | None, inputs: Sequence[AppRecordSent]) -> str:

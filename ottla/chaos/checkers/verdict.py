@@ -70,7 +70,9 @@ def judge_history(history: History) -> Verdict:
     """Return the verdict. An anomaly fails a test even if it is incomplete; only a complete test can pass."""
     downtime = measure_downtime(history)
     service = ServiceChecker(history) if history.run.scenario.service else None
-    doubts = [*_doubts(history, downtime), *(service.doubts() if service else ())]
+    # All other doubts follow from the end of an incomplete test.
+    doubts = [f"The test was not completed: {aborted.reason}." for aborted in history.of_type(RunAborted)]
+    doubts = doubts or [*_doubts(history, downtime), *(service.doubts() if service else ())]
     anomalies = [
         *(service.anomalies() if service else ()),
         *check_log(history),
@@ -114,7 +116,7 @@ def judge_history(history: History) -> Verdict:
         else:
             explanation = f"Every guarantee held for {_work(history, acknowledged)} and {through}."
     if skipped:
-        warnings.append(f"These kinds of faults did not occur before the test ended: {', '.join(skipped)}.")
+        warnings.append(f"These kinds of faults did not occur in time: {', '.join(skipped)}. Raise `seconds`.")
     if unprotected := sends_during_epoch_bumps(history):
         warnings.append(f"{len(unprotected):,} records were not checked for duplicates: librdkafka had timed out.")
     warnings += [warning.text for warning in history.of_type(WarningRaised)]
@@ -123,7 +125,7 @@ def judge_history(history: History) -> Verdict:
     return Verdict(
         result=result,
         explanation=explanation,
-        weak_settings=[] if result == "inconclusive" else describe_weak_settings(history, counts),
+        weak_settings=[] if result == "inconclusive" else describe_weak_settings(history, anomalies),
         warnings=warnings + doubts,
         acknowledged=acknowledged,
         checks=checks,
@@ -164,8 +166,6 @@ def _observed_anomalies(history: History) -> Iterator[Anomaly]:
 
 def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[str]:
     """Return the reasons why the absence of anomalies proves nothing."""
-    for aborted in history.of_type(RunAborted):
-        yield f"The test was not completed: {aborted.reason}."
     yield from _doubts_about_faults(history)
     yield from doubts_about_adaptation(history)
     if history.run.scenario.app is not None and not history.run.scenario.service:
@@ -196,9 +196,7 @@ def _doubts_about_faults(history: History) -> Iterator[str]:
     if history.run.scenario.faults and not faults:
         yield "No fault was injected."
     # Each fault also waits for the service, which may need far longer than the cluster.
-    elif (
-        are_few and not history.run.scenario.service and any(host_warnings(history)) and not history.of_type(RunAborted)
-    ):
+    elif are_few and not history.run.scenario.service and any(host_warnings(history)):
         yield (
             f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected, and the host was "
             f"busy: use an idle host, or raise `seconds`."

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
+from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.history import ClientStarted, History, TopicDescribed
 
 LOSSES = ("lost-write", "inconsistent-offsets", "unhandled")
@@ -51,7 +52,7 @@ ONE_IN_SYNC = _Weakness(
 ONE_REPLICA = _Weakness(
     "one replica",
     "a partition stops with its node, and is lost with its disk",
-    "The fault `kill` of the leader, with a limit of downtime, shows the former.",
+    "A kill of the leader shows the stop if `downtime_seconds` is short, and three replicas avoid both.",
     (*LOSSES, *OUTAGES),
 )
 NO_SPARE = _Weakness(
@@ -59,7 +60,7 @@ NO_SPARE = _Weakness(
 )
 
 
-def describe_weak_settings(history: History, anomalies: Collection[str]) -> list[str]:
+def describe_weak_settings(history: History, anomalies: Collection[Anomaly]) -> list[str]:
     """Return a line for each weak setting that can explain one of these anomalies, or for all if there is none."""
     owners: dict[_Weakness, list[str]] = {}
     for topic in history.of_type(TopicDescribed):
@@ -68,13 +69,15 @@ def describe_weak_settings(history: History, anomalies: Collection[str]) -> list
     for client in history.of_type(ClientStarted):
         for weakness in _client_weaknesses(client):
             owners.setdefault(weakness, []).append(client.client)
+    # The settings of a topic cannot explain what a service has done without a fault of a node.
+    possible = {anomaly.name for anomaly in anomalies if (anomaly.fault.nodes if anomaly.fault else not anomaly.ids)}
     kinds, lines = {fault.kind for fault in history.faults}, []
     for weakness, names in owners.items():
         text = f"{weakness.setting} ({', '.join(names)}): {weakness.risk}."
         has_fault = not weakness.faults or not kinds.isdisjoint(weakness.faults)
         if not anomalies:
             lines.append(f"Not put to the test: {text} {weakness.advice}")
-        elif has_fault and any(name in anomalies for name in weakness.anomalies):
+        elif has_fault and not possible.isdisjoint(weakness.anomalies):
             lines.append(f"Can explain the failure: {text}")
     return lines
 

@@ -32,12 +32,12 @@ class TestedService(Protocol):
         """Return at a moment at which the service has records in flight."""
         ...
 
-    def next_instance(self, rng: random.Random) -> str:
-        """Choose the instance for the next fault."""
+    def next_instances(self, rng: random.Random) -> tuple[str, ...]:
+        """Choose the instances for the next fault."""
         ...
 
-    async def apply_fault(self, kind: str, instance: str, injection: Injection) -> str:
-        """Do to an instance what `FaultKind.apply_fault` does to nodes."""
+    async def apply_fault(self, kind: str, instances: Sequence[str], injection: Injection) -> str:
+        """Do to instances what `FaultKind.apply_fault` does to nodes."""
         ...
 
 
@@ -189,15 +189,15 @@ class Nemesis:
     async def _inject(self, fault: PlannedFault, injection: Injection) -> None:
         recorder, start, evidence = self._recorder, self._recorder.now(), ""
         command_s = 0.0
-        instance = self._service.next_instance(injection.rng) if self._service and fault.role == APP_ROLE else ""
+        instances = self._service.next_instances(injection.rng) if self._service and fault.role == APP_ROLE else ()
         try:
-            if self._service is not None and instance:
-                evidence = await self._service.apply_fault(fault.kind, instance, injection)
+            if self._service is not None and instances:
+                evidence = await self._service.apply_fault(fault.kind, instances, injection)
             else:
                 evidence = await KINDS[fault.kind].apply_fault(injection)
             if evidence and injection.failover is not None and injection.failover.outcome:
                 evidence += f"; {injection.failover.outcome}"
-            if injection.held_at and KINDS[fault.kind].can_wait_for_failover and not instance:
+            if injection.held_at and KINDS[fault.kind].can_wait_for_failover and not instances:
                 command_s = injection.held_at[0] - start
                 if evidence and injection.failover is not None and command_s >= COMMAND_NOTABLE_S:
                     evidence += f", not counting {command_s:.2f} s for the command"
@@ -217,7 +217,7 @@ class Nemesis:
                     injection.nodes,
                     evidence,
                     fault.lasting,
-                    instance,
+                    instances,
                     command_s,
                 )
             )

@@ -102,11 +102,16 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     repeated = [choice for choice in choices if choice[0].at is None and not choice[0].once]
     at, remaining = FIRST_AT_S, repeated[:0]
     while repeated and at < scenario.seconds:
-        # Each round begins with the faults of a service, so that a short test has them, too.
-        remaining = remaining or sorted(rng.sample(repeated, len(repeated)), key=lambda choice: choice[2] == APP_ROLE)
+        remaining = remaining or sorted(rng.sample(repeated, len(repeated)), key=_urgency)
         plan.append(planned(at, *remaining.pop()))
         at += rng.expovariate(1 / scenario.fault_every) if scenario.overlap else scenario.fault_every
     return sorted((fault for fault in plan if fault.at < scenario.seconds), key=lambda fault: fault[:5])
+
+
+def _urgency(choice: tuple[FaultRule, str, str]) -> int:
+    """Let each round begin with the faults of a service, and those with the kill, so that a short test has them."""
+    _, kind, role = choice
+    return 0 if role != APP_ROLE else 2 if kind == "kill" else 1
 
 
 def count_in_time(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> int:

@@ -58,7 +58,7 @@ class FailoverFinder:
     """Attributes each change of a leader to one fault, or to none."""
 
     def __init__(self, history: History, verdict: Verdict) -> None:
-        self._faults = faults = [fault for fault in verdict.faults if not fault.instance]
+        self._faults = faults = [fault for fault in verdict.faults if not fault.instances]
         self._next_starts = [
             min((later.start for later in faults if later.start > fault.time), default=math.inf) for fault in faults
         ]

@@ -28,7 +28,7 @@ def state_bars(history: History, victim: int | str) -> Iterator[LaneBar]:
     """Return a bar for the whole test, and one to draw over it for each fault of a node or an instance."""
     yield LaneBar(0, history.end, "up", (), "up")
     for fault in history.faults:
-        if victim in (*fault.nodes, fault.instance):
+        if victim in (*fault.nodes, *fault.instances):
             yield LaneBar(fault.start, fault.time, STATES.get(fault.kind, "hurt"), (fault.kind,), str(fault))
 
 

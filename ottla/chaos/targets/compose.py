@@ -19,6 +19,7 @@ from ottla.chaos.targets.running import RunningTarget
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 from ottla.cluster.settings.endpoints import PEER
 from ottla.cluster.settings.loopback import is_loopback
+from ottla.common.concurrency import run_to_their_ends
 from ottla.lab.nodes import Action
 
 WATCH_EVERY_S = 1.0
@@ -148,11 +149,7 @@ class ComposeTarget(RunningTarget):
             failure = f"the links of node {node} were not changed ({advice})"
             return await self._project.run_packet_loss(states[node], states[node]["Image"], commands[node], failure)
 
-        results = await asyncio.gather(*map(run, commands), return_exceptions=True)
-        for result in results:
-            if isinstance(result, BaseException):
-                raise result
-        return dict(zip(commands, map(str, results), strict=True))
+        return dict(zip(commands, await run_to_their_ends(map(run, commands)), strict=True))
 
     def _peer_address(self, node: int) -> str:
         return f"{self._services[node]}:{self._peer_ports[node]}"

@@ -51,8 +51,8 @@ class ServiceContainers:
         replicas = [container for container in containers if service_of(container) == service]
         if not replicas:
             raise ChaosError(
-                f"the compose project {self._project.name} has no container of {service}: start it with `docker "
-                f"compose up -d {service}`, or name one of {', '.join(sorted(set(map(service_of, containers))))}"
+                f"the compose project {self._project.name} has no container of {service}: name one of "
+                f"{', '.join(sorted(set(map(service_of, containers))))}, or start it with `docker compose up -d`"
             )
         for replica in replicas:
             if replica["State"] != "running":

@@ -34,4 +34,5 @@ def _service_lines(verdict: Verdict, service: ServiceOutcome) -> Iterator[str]:
         yield f"Also {anomaly.name}: {anomaly.text}."
     if firsts and (causes := service.possible_causes.get(firsts[0].name)):
         yield from ("Possible causes:", *(f"  - {cause}" for cause in causes))
-    yield service.figures()
+    if verdict.faults:
+        yield service.figures()

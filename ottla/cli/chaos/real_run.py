@@ -11,7 +11,6 @@ from pathlib import Path
 
 import typer
 
-from ottla.chaos.apps.inputs import RecordInput
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.plan import plan_faults
 from ottla.chaos.faults.support import check_supported
@@ -41,16 +40,18 @@ def confirm_faults(
             length = "until the failover" if rule.until_failover else f"for {rule.seconds:g} s"
             lines.append(f"  {', '.join(rule.kinds)} on {', '.join(nodes)}: {length}")
         if instances is not None and APP_ROLE in rule.roles:
-            lines.append(f"  {', '.join(rule.kinds)} on one of {', '.join(instances.names)}")
+            lines.append(f"  {', '.join(rule.kinds)} on {', '.join(instances.names)}, in turns")
     if scenario.overlap:
         lines.append("Faults overlap, so all brokers may be down at once.")
     if scenario.service is None:
         lines.append("The test uses its own topics and groups, but the faults affect every client of the cluster.")
     else:
         lines += _effects_on_service(scenario.service)
-    echo("\n".join(lines), err=True)
-    if not (yes or (sys.stdin.isatty() and typer.confirm("Inject these faults?", err=True))):
+    echo("\n".join(dict.fromkeys(lines)), err=True)
+    if not (yes or sys.stdin.isatty()):
         raise ChaosError("no fault was injected: confirm at a terminal, or pass --yes")
+    if not (yes or typer.confirm("Inject these faults?", err=True)):
+        raise ChaosError("no fault was injected")
 
 
 def _effects_on_service(app: AppWorkload) -> Iterator[str]:
@@ -61,10 +62,7 @@ def _effects_on_service(app: AppWorkload) -> Iterator[str]:
     if commands:
         yield from ("Commands:", *commands)
     if app.input is None:
-        yield (
-            f"The test sends {app.rate:g} records a second to {app.topics[0]}, and up to "
-            f"{2 * RecordInput.burst_max:,} more before each fault."
-        )
+        yield f"The test sends {app.rate:g} records a second to {app.topics[0]}, and up to thousands at each fault."
     yield "ITS RECORDS STAY IN YOUR TOPICS AND CAUSE REAL EFFECTS, such as payments or mails."
     yield "The faults affect every client of the cluster."
 

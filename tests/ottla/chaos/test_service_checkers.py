@@ -15,10 +15,12 @@ from ottla.chaos.faults.support import target_types
 from ottla.chaos.history import (
     AppFinished,
     AppLogged,
+    FaultInjected,
     History,
     HistoryEvent,
     HostObserved,
     RunStarted,
+    TopicDescribed,
     decode_history,
     encode_events,
 )
@@ -44,8 +46,14 @@ LEGAL = {
     ),
 }
 INCONCLUSIVE = {
-    "No fault met records in flight": history(result(2, 2.1)),
-    "No fault met records in flight, because": history(result(2, 3, after=2.2), results=PAYMENTS),
+    "met records in flight": history(result(2, 2.1)),
+    "met records in flight: raise": history(result(2, 3, after=2.2), results=PAYMENTS),
+    "No fault of the service met": history(
+        result(2, 2.1), sent(5), result(5, 7), FaultInjected(8, 6, "kill", "any", (1,), "down")
+    ),
+    "use a faster command": history(
+        result(2, 2.1), sent(2, id="r", partition=-1, time=6), result(2, 6, id="r"), **REQUESTS
+    ),
     "not read at the end": [event for event in history(*PROBE) if not isinstance(event, AppFinished)],
     "several partitions": history(result(2, 5, partition=1), ordered=True),
     "No key had two results": history(result(2, 5, is_dead_letter=True), ordered=True),
@@ -127,9 +135,21 @@ def test_a_scenario_with_a_service_is_printed_as_it_is_read() -> None:
     assert parse_scenario(scenario_text(scenario)) == scenario
 
 
-def test_the_faults_of_the_service_come_first() -> None:
-    scenario = parse_scenario(SERVICE.replace('["app"]', '["leader", "app", "controller"]'))
-    assert {plan_faults(scenario, seed)[0].role for seed in range(20)} == {"app"}
+def test_the_kill_of_the_service_comes_first() -> None:
+    text = SERVICE.replace('["app"]', '["leader", "app", "controller"]').replace('["kill"]', '["pause", "kill"]')
+    for seed in range(20):
+        first, second, *_ = plan_faults(parse_scenario(text), seed)
+        assert [(first.kind, first.role), (second.kind, second.role)] == [("kill", "app"), ("pause", "app")]
+
+
+def test_a_topic_is_not_blamed_for_a_loss_at_a_kill_of_the_service() -> None:
+    verdict = judge_history(History(history(TopicDescribed(0, "orders", 1, {}), committed=3)))
+    assert (verdict.result, verdict.weak_settings) == ("fail", [])
+
+
+def test_a_pause_belongs_to_a_fault_that_begins_during_it() -> None:
+    explanation = judge_history(History(history(result(2, 9), longest_pause_seconds=6))).explanation
+    assert "for 7.0 s after `billing-1` was killed at 2.5 s" in explanation
 
 
 @pytest.mark.parametrize(

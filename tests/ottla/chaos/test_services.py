@@ -8,6 +8,7 @@ from typing import Literal
 
 import pytest
 
+from ottla.chaos.apps.inputs import RecordInput
 from ottla.chaos.checkers.verdict import Verdict, judge_history
 from ottla.chaos.history import History
 from ottla.chaos.run import ChaosRun
@@ -19,6 +20,7 @@ from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError, UndeliveredError
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
+from ottla.common.concurrency import run_until_first_ends
 from ottla.lab.loop import simulate
 from ottla.lab.nodes import Action
 
@@ -42,7 +44,7 @@ TO_TOPIC, TO_DATABASE = 'results = { topic = "invoices", regex = ".+" }\n', 'res
 
 
 class Billing:
-    """Implements ServiceInstances. It copies each order to `invoices` and to a list."""
+    """Implements ServiceInstances. Its first instance copies each order to `invoices` and to a list."""
 
     names: tuple[str, ...] = ("instance-1",)
 
@@ -61,13 +63,15 @@ class Billing:
         for topic in ("orders", "invoices"):
             with suppress(ClientError):
                 await target.admin.create_topic(topic, 3, 3, {})
-        await self.perform("start", "")
+        await self.perform("start", "instance-1")
 
     async def close(self) -> None:
-        await self.perform("kill", "")
+        await self.perform("kill", "instance-1")
         await self._orders.stop()
 
-    async def perform(self, action: Action, _instance: str) -> None:
+    async def perform(self, action: Action, instance: str) -> None:
+        if instance != "instance-1":
+            return
         if action == "start":
             self._starts += 1
             self.task = asyncio.get_running_loop().create_task(self._work())
@@ -83,24 +87,31 @@ class Billing:
         producer = await Producer(self._bootstrap).start()
         try:
             consumer.assign(await consumer.partitions_of("orders"))
-            while True:
-                records = await consumer.poll()
-                if self._mistake == "commits first":
-                    await consumer.commit()
-                for record in reversed(records) if self._mistake == "reorders" else records:
-                    await self._handle(record, producer)
-                await producer.flush()
-                await consumer.commit()
+            queue = asyncio.Queue[ConsumerRecord]()
+            await run_until_first_ends(self._poll(consumer, queue, producer), self._handle(queue, producer))
         finally:
             await consumer.stop(commit=False)
             with suppress(TimeoutError, UndeliveredError):
                 async with asyncio.timeout(0):
                     await producer.stop()
 
-    async def _handle(self, record: ConsumerRecord, producer: Producer) -> None:
-        await asyncio.sleep(self._work_s)
-        self.payments.append(record.value or b"")
-        await producer.send("invoices", record.value, key=record.key)
+    async def _poll(self, consumer: Consumer, queue: asyncio.Queue[ConsumerRecord], producer: Producer) -> None:
+        while True:
+            records = await consumer.poll()
+            for record in reversed(records) if self._mistake == "reorders" else records:
+                queue.put_nowait(record)
+            if self._mistake != "commits first":
+                await queue.join()
+                await producer.flush()
+            await consumer.commit()
+
+    async def _handle(self, queue: asyncio.Queue[ConsumerRecord], producer: Producer) -> None:
+        while True:
+            record = await queue.get()
+            await asyncio.sleep(self._work_s)
+            self.payments.append(record.value or b"")
+            await producer.send("invoices", record.value, key=record.key)
+            queue.task_done()
 
     async def ended(self) -> list[str]:
         return []
@@ -166,7 +177,7 @@ def test_a_mistake_is_found(mistake: Mistake, keys: str, anomaly: str) -> None:
 
 
 def test_bursts_grow_until_a_fast_service_has_a_backlog() -> None:
-    verdict = verdict_on(Billing("commits first", work_s=0.001), RECORDS + TO_TOPIC)
+    verdict = verdict_on(Billing("commits first", work_s=0.005), RECORDS + TO_TOPIC)
     assert "never reached `invoices`" in verdict.explanation
 
 
@@ -174,7 +185,11 @@ def test_bursts_grow_until_a_fast_service_has_a_backlog() -> None:
     ("mistake", "keys", "reason"),
     [
         ("does nothing", RECORDS + TO_TOPIC, "waiting for the database"),
-        ("", RECORDS + TO_TOPIC.replace('regex = ".+"', 'header = "id"'), "a record of invoices has no id"),
+        (
+            "",
+            RECORDS + TO_TOPIC.replace('regex = ".+"', 'header = "id"'),
+            "`header` finds no id in a record of invoices",
+        ),
         ("", RECORDS + TO_TOPIC.replace('regex = ".+"', "key = true"), "its results have ids such as 'key-0'"),
     ],
 )
@@ -190,6 +205,22 @@ def test_missing_results_are_not_lost_if_their_command_fails() -> None:
     verdict = verdict_on(billing, RECORDS + TO_DATABASE + 'group = "billing"')
     assert verdict.result == "inconclusive"
     assert "the command for results ended with code 2: down" in verdict.explanation
+
+
+def test_a_fault_does_not_hit_only_an_instance_without_a_partition() -> None:
+    billing = Billing("commits first")
+    billing.names = ("instance-1", "idle-1", "idle-2")
+    verdict = verdict_on(billing, RECORDS + TO_TOPIC + "keys = 1")
+    assert "just before `idle-1` and `idle-2` and `instance-1` were killed" in verdict.explanation
+
+
+def test_a_service_that_is_faster_than_any_burst_gets_a_stream(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(RecordInput, "burst_max", 40)
+    monkeypatch.setattr("ottla.chaos.apps.service.BACKLOG_S", 1)
+    monkeypatch.setattr("ottla.chaos.apps.service.STREAM_STEP", 2)
+    verdict = verdict_on(Billing(work_s=0), RECORDS + TO_TOPIC + "rate = 1")
+    assert verdict.service is not None
+    assert (verdict.result, min(verdict.service.in_flight) > 1) == ("pass", True), verdict.explanation
 
 
 def test_a_command_that_prints_more_than_ids_ends_the_test() -> None:
