@@ -128,8 +128,8 @@ class ServiceUnderTest:
         self._is_ready = True
         if idle := self._idle_instances():
             self._warn(
-                f"Only {len(self.instances.names) - idle} partition(s) of {self._app.topics[0]} had inputs, so "
-                f"{idle} instance(s) were idle, and each fault of the service hit {idle + 1} at once."
+                f"The service has more instances than {self._app.topics[0]} has partitions with inputs, so each of its "
+                f"faults has hit {idle + 1} instances at once."
             )
 
     async def _find_or_create(self, topic: str, partitions: int, replicas: int) -> None:

@@ -115,7 +115,7 @@ def judge_history(history: History) -> Verdict:
             explanation = f"{service.success()}, through {through}."
         else:
             explanation = f"Every guarantee held for {_work(history, acknowledged)} and {through}."
-    if skipped:
+    if skipped and not history.of_type(RunAborted):
         warnings.append(f"These kinds of faults did not occur in time: {', '.join(skipped)}. Raise `seconds`.")
     if unprotected := sends_during_epoch_bumps(history):
         warnings.append(f"{len(unprotected):,} records were not checked for duplicates: librdkafka had timed out.")

@@ -40,7 +40,7 @@ def confirm_faults(
             length = "until the failover" if rule.until_failover else f"for {rule.seconds:g} s"
             lines.append(f"  {', '.join(rule.kinds)} on {', '.join(nodes)}: {length}")
         if instances is not None and APP_ROLE in rule.roles:
-            lines.append(f"  {', '.join(rule.kinds)} on {', '.join(instances.names)}, in turns")
+            lines.append(f"  {', '.join(rule.kinds)} on {' or '.join(instances.names)}")
     if scenario.overlap:
         lines.append("Faults overlap, so all brokers may be down at once.")
     if scenario.service is None:
