@@ -5,14 +5,14 @@ spring:
     consumer:
       group-id: billing
       auto-offset-reset: earliest
-      max-poll-records: 5
+      max-poll-records: 20
       heartbeat-interval: 1s
       properties:
         session.timeout.ms: 6000
     producer:
       properties:
         # Records wait this long for further ones, unless the service calls flush().
-        linger.ms: 1000
+        linger.ms: 2000
     listener:
       type: batch
       # acknowledge() commits the offsets of the batch.
