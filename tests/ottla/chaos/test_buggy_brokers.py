@@ -433,5 +433,6 @@ def test_a_bug_is_reported(bug: Bug) -> None:
 
 
 def test_every_checker_has_a_bug() -> None:
-    """`app-check` reports bugs of users: see test_apps.py."""
-    assert CHECKS.keys() - {name for _, names in BUGS.values() for name in names} == {"app-check"}
+    """Some checks report only bugs of users: see test_apps.py and test_services.py."""
+    of_users = {"app-check", "duplicate-effect", "app-stalled", "app-pause"}
+    assert CHECKS.keys() - {name for _, names in BUGS.values() for name in names} == of_users

@@ -97,8 +97,10 @@ faults = [{ kinds = ["slow-disk"], roles = ["all"], amount = 2, seconds = 88, at
 """
 
 
-def test_a_publish_client_with_a_long_queue_still_gets_acknowledgements() -> None:
+def test_a_publish_client_with_a_long_queue_still_gets_acknowledgements(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seen in seed 181743 of `make chaos`. A bug of the test's client: each call began just before its timeout."""
+    # With few concurrent calls, a low rate makes the queue long.
+    monkeypatch.setattr("ottla.chaos.clients.messaging.CALLS_MAX", 16)
     sends = simulate_scenario(SLOW_PUBLISH).history.of_type(SendOp)
     assert {each.status for each in sends if 70 < each.time < 85} == {"ok", "fail"}
 
