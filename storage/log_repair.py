@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple, TypeVar
 
+from ottla.records.batch import BatchHeader
 from ottla.records.buffer import Buffer
 from ottla.storage.compaction.compactor import Compactor
 from ottla.storage.disk import DiskFile, ReadAt
@@ -47,8 +48,8 @@ class DamagedPart(NamedTuple):
 
 Copies = Callable[[range], AsyncIterator[CopiedBatches | range]]
 """Yields in order the batches that other replicas have for some offsets, and the offsets for which there are none."""
-Pace = Callable[[int], Awaitable[None]]
-"""Waits after a scrub has read this many bytes."""
+OnPart = Callable[[int, list[BatchHeader]], Awaitable[None]]
+"""Gets the number of bytes and the batches that a scrub has just read. The scrub waits for it."""
 
 
 class LogRepair:
@@ -104,7 +105,7 @@ class LogRepair:
         assert part is not None, "a valid job has a result"
         return part._replace(distrusted_offsets=offsets)
 
-    async def scrub_segment(self, offset: int, pace: Pace) -> int:
+    async def scrub_segment(self, offset: int, on_part: OnPart) -> int:
         """Read the segment that contains `offset` from the device, and return its end. Damage makes it suspect."""
         log = self._log
         segment = log.segments[log.segment_index(offset)]
@@ -112,11 +113,12 @@ class LogRepair:
         with job.reading() as read:
             results, position = segment.check(read, span), 0
             while position < span.stop:
-                reached = await job.in_background(_check_part(results, position + PART_BYTES, span.stop))
+                headers = list[BatchHeader]()
+                reached = await job.in_background(_check_part(results, position + PART_BYTES, span.stop, headers))
                 if reached is None or job.is_removed:
                     log.damage.suspect(segment)
                     break
-                await pace(reached - position)
+                await on_part(reached - position, headers)
                 position = reached
         return span.end_offset or 0
 
@@ -339,13 +341,18 @@ async def _no_copies(offsets: range) -> AsyncIterator[range]:
         yield offsets
 
 
-def _check_part(results: CheckResults, part_end: int, size: int) -> Steps[int | None]:
-    """Check the batches up to the position `part_end`. Returns the position reached, or None for damage."""
+def _check_part(results: CheckResults, part_end: int, size: int, headers: list[BatchHeader]) -> Steps[int | None]:
+    """Check the batches up to the position `part_end`, and add their `headers`.
+
+    Returns the position reached, or None for damage.
+    """
     for result in results:
         if isinstance(result, DamagedRange):
             return None
-        if result is not None and result.position >= part_end:
-            return result.position
+        if result is not None:
+            headers.append(result.header)
+            if result.position >= part_end:
+                return result.position
         yield
     return size
 

@@ -29,6 +29,7 @@ from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import LogsDiscarded
 from ottla.kraft.metadata.requests import DiscardLogs
 from ottla.kraft.metadata_cache import MetadataCache
+from ottla.records.batch import BatchHeader
 from ottla.storage.log_directory import LogIdentity
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.replaced_logs import ReplacedLog
@@ -212,5 +213,5 @@ class LogReplacement:
         return self._replicas.get(identity) is partition and partition.offline is None and not new.is_damaged
 
 
-async def _unpaced(_read_bytes: int) -> None:
+async def _unpaced(_read_bytes: int, _headers: list[BatchHeader]) -> None:
     """Do not wait: the old log takes disk space until the new one was read."""

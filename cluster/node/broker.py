@@ -60,6 +60,8 @@ from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.repair.repairs import Repairs
+from ottla.cluster.repair.replica_comparison import ReplicaComparison
+from ottla.cluster.repair.replica_copies import ReplicaCopies
 from ottla.cluster.repair.scrub import Scrub
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -305,8 +307,11 @@ class Broker:
         self.rpc.find_relay = self.health_monitor.find_relay
         self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease, self.health_monitor)
         config = DynamicConfig(self.node_id, self.metadata, self.config.static)
-        self.repairs = Repairs(self.replicas, self.directory, self.follower, self.metadata, self.rpc)
-        self.scrub = Scrub(self.directory, config, self.clock)
+        copies = ReplicaCopies(self.replicas, self.metadata, self.rpc)
+        self.repairs = Repairs(self.replicas, self.directory, self.follower, self.metadata, copies)
+        self.scrub = Scrub(
+            self.directory, self.replicas, ReplicaComparison(self.replicas, copies, self.metadata), config, self.clock
+        )
         self.housekeeping = Housekeeping(
             self.replicas,
             self.clock,

@@ -9,8 +9,11 @@ from enum import Enum
 
 from msgspec import Struct
 
-from ottla.records.batch import iter_headers
+from ottla.records.batch import BatchHeader, iter_headers
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
+
+BatchCrcs = dict[tuple[int, int], int]
+"""The CRCs of batches, by base offset and leader epoch."""
 
 
 class ReplicaState(Struct, frozen=True, kw_only=True):
@@ -50,6 +53,8 @@ class ReplicaCopy(Struct, frozen=True):
     """These offsets are in one of its damaged ranges, so any batches are distrusted."""
     unconfirmed: tuple[int, int] | None = None
     """The batches may be another topic's, unless a second log has the same batches between these two offsets."""
+    crcs: BatchCrcs = {}
+    """Takes the place of `batches` if only these were requested."""
 
 
 class Verdict(Enum):
@@ -134,6 +139,24 @@ def have_same_batches(first: bytes, second: bytes) -> bool | None:
     first_crcs, second_crcs = _comparable_crcs(first), _comparable_crcs(second)
     common = first_crcs.keys() & second_crcs.keys()
     return all(first_crcs[key] == second_crcs[key] for key in common) if common else None
+
+
+def find_contested(own: BatchCrcs, others: Sequence[BatchCrcs]) -> list[int]:
+    """Return the base offsets at which another log has a different batch, and none has the same."""
+    return [
+        place[0]
+        for place, crc in own.items()
+        if (crcs := {other[place] for other in others if place in other}) and crc not in crcs
+    ]
+
+
+def crcs_of(headers: Iterable[BatchHeader]) -> BatchCrcs:
+    """Return the CRCs of the batches that compaction has not changed, which are the same in every replica."""
+    return {
+        (header.base_offset, header.partition_leader_epoch): header.crc
+        for header in headers
+        if header.records_count > header.last_offset_delta and not header.has_delete_horizon
+    }
 
 
 def _comparable_crcs(batches: bytes) -> dict[tuple[int, int], int]:

@@ -14,12 +14,11 @@ from msgspec.structs import replace
 
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.repair.copy_rules import Verdict, is_final
 from ottla.cluster.repair.replica_copies import CopySearch, ReplicaCopies, Source
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
-from ottla.cluster.replication.partition_state import FollowerState, LeaderState
+from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
@@ -73,13 +72,13 @@ class Repairs:
         directory: LogDirectory,
         follower: MetadataFollower,
         metadata: Metadata,
-        rpc: PeerRpc,
+        copies: ReplicaCopies,
     ) -> None:
         self._replicas = replicas
         self._directory = directory
         self._follower = follower
         self._metadata = metadata
-        self._copies = ReplicaCopies(replicas, metadata, rpc)
+        self._copies = copies
         self._repairs: dict[Partition, _Repair] = {}
         self._has_repairs = asyncio.Event()
         self._repair_lock = asyncio.Lock()
@@ -225,15 +224,7 @@ class Repairs:
         await log_repair.complete_producers()
         verdicts = {verdict for sources in obstacles.values() for verdict in sources.values()}
         if needs_new_log or verdicts & {Verdict.INCOMPATIBLE, Verdict.UNUSABLE}:
-            await self._copy_again(partition)
-
-    async def _copy_again(self, partition: Partition) -> None:
-        """Replace a follower's whole log, if its leader can send all of it."""
-        role = partition.role
-        if isinstance(role, FollowerState):
-            leader = await self._copies.request_copy(Source(role.leader_id), partition)
-            if leader is not None and not leader.state.is_damaged and partition.role is role:
-                self._replicas.copy_again(partition.identity, "its damage cannot be repaired batch by batch")
+            await self._copies.copy_again(partition, "its damage cannot be repaired batch by batch")
 
     async def _run_handovers(self) -> None:
         loop = asyncio.get_running_loop()

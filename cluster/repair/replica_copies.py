@@ -12,9 +12,18 @@ from msgspec.structs import replace
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
-from ottla.cluster.repair.copy_rules import ReplicaCopy, ReplicaState, Verdict, have_same_batches, is_final, judge
+from ottla.cluster.repair.copy_rules import (
+    ReplicaCopy,
+    ReplicaState,
+    Verdict,
+    crcs_of,
+    have_same_batches,
+    is_final,
+    judge,
+)
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.partition_state import FollowerState
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.node_log import get_logger
 from ottla.kraft.metadata_cache import Metadata
@@ -53,6 +62,7 @@ class ReadReplica(Struct, frozen=True):
     offset: int = 0
     end_offset: int = 0
     is_old_log: bool = False
+    only_crcs: bool = False
 
 
 class KeepCopy(ReadReplica, frozen=True):
@@ -85,13 +95,23 @@ class ReplicaCopies:
         registration = self._metadata.image.partition(*partition.identity)
         return [node_id for node_id in registration.replicas if node_id != self.node_id] if registration else []
 
-    async def request_copy(self, source: Source, partition: Partition, offsets: range = range(0)) -> ReplicaCopy | None:
+    async def request_copy(
+        self, source: Source, partition: Partition, offsets: range = range(0), *, only_crcs: bool = False
+    ) -> ReplicaCopy | None:
         """Return a node's answer, or None if there is none."""
         broker = self._metadata.image.brokers.get(source.node_id)
         if source.node_id != self.node_id and (broker is None or broker.fenced):
             return None
-        request = ReadReplica(*partition.identity, offsets.start, offsets.stop, source.is_old_log)
+        request = ReadReplica(*partition.identity, offsets.start, offsets.stop, source.is_old_log, only_crcs)
         return await self._reads.call_or_none(source.node_id, request, READ_TIMEOUT_S if offsets else ATTEMPT_S)
+
+    async def copy_again(self, partition: Partition, reason: str) -> None:
+        """Replace a follower's whole log, if its leader can send all of it."""
+        role = partition.role
+        if isinstance(role, FollowerState):
+            leader = await self.request_copy(Source(role.leader_id), partition)
+            if leader is not None and not leader.state.is_damaged and partition.role is role:
+                self._replicas.copy_again(partition.identity, reason)
 
     async def keep_copy(self, source: Source, partition: Partition, offsets: range) -> None:
         """Return once a node has a stray log with its copy of these offsets. Raises OttlaError."""
@@ -107,6 +127,9 @@ class ReplicaCopies:
             raise NotLeaderOrFollowerError(f"node {self.node_id} has no usable replica of the partition", -1, -1)
         is_unchanged = partition.log.unchanged()
         copy = await _read(partition.log, request)
+        if request.only_crcs:
+            headers = () if copy.is_damaged else (header for _, header in iter_headers(copy.batches))
+            copy = replace(copy, batches=b"", crcs=crcs_of(headers))
         # The state must describe the log that the batches are from.
         state = self.state_of(partition)
         return replace(copy, state=state) if is_unchanged() else ReplicaCopy(state, request.offset)

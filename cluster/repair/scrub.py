@@ -1,19 +1,28 @@
 """Reads all partition logs of this node from the device at a bounded rate, to find damage before a reader needs the
-records. The file `scrub-position` lets it continue after a restart.
+records. It also compares the batches with those of the other replicas. The file `scrub-position` lets it continue after
+a restart.
 """
 
 import asyncio
 import logging
+from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
 
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.repair.repairs import DamageReport
+from ottla.cluster.repair.replica_comparison import ReplicaComparison
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
+from ottla.records.batch import BatchHeader
 from ottla.storage import checkpoint
 from ottla.storage.errors import UnreadableFileError
 from ottla.storage.log_directory import LogDirectory, LogKey
@@ -27,6 +36,7 @@ IDLE_S = 60.0
 SAVE_EVERY_MS = 30_000
 RETRY_S = 1.0
 ATTEMPTS_MAX = 3
+RESOLVE_EVERY_S = 2.0
 READ_BYTES_MIN = 64 << 10
 """Each read counts as at least this much, so that thousands of small segments are read slowly, too."""
 
@@ -43,13 +53,28 @@ class ScrubPosition(msgspec.Struct, frozen=True):
     next_offset: int = 0
     skipped_logs: int = 0
     """The logs that could not be read to their end for another reason than damage."""
+    contested: dict[LogKey, tuple[int, int]] = {}
+    """The start and end offsets at which logs differ from other replicas. They outlast the scrub that found them."""
 
 
 class Scrub:
     """Runs one scrub at a time. The logs report the damage that it finds."""
 
-    def __init__(self, directory: LogDirectory, config: DynamicConfig, clock: Clock) -> None:
+    def __init__(
+        self,
+        directory: LogDirectory,
+        replicas: ReplicaManager,
+        comparison: ReplicaComparison,
+        config: DynamicConfig,
+        clock: Clock,
+    ) -> None:
         self._directory = directory
+        self._replicas = replicas
+        self._comparison = comparison
+        self._obstacles: dict[LogKey, str] = {}
+        """Why each contested batch is not replaced yet."""
+        self._has_contested = asyncio.Event()
+        self._save_lock = asyncio.Lock()
         self._config = config
         self._clock = clock
         self._lines = RateLimitedLogger(log, LASTING_S)
@@ -80,12 +105,47 @@ class Scrub:
 
     def start_now(self) -> None:
         """Begin a scrub. One that is running begins again, so that every record is read after this call."""
-        self.position = ScrubPosition(self._clock.wall_ms(), self.position.completed_ms, next_log=("", 0))
+        self.position = replace(
+            self.position, began_ms=self._clock.wall_ms(), next_log=("", 0), next_offset=0, skipped_logs=0
+        )
         self._starts += 1
         self._wake.set()
 
+    def reports(self) -> Iterator[DamageReport]:
+        """Yield the contested batches."""
+        for key, offsets in self.position.contested.items():
+            if (partition := self._partition(key)) is not None:
+                yield DamageReport(partition, range(*offsets), False, self._obstacles.get(key, ""))
+
     async def run_scrubs(self) -> None:
-        """Scrub at the configured interval and on request, until cancelled."""
+        """Scrub at the configured interval and on request, and resolve contested batches, until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._resolve_contested())
+            await self._scrub_when_due()
+
+    def _partition(self, key: LogKey) -> Partition | None:
+        return self._replicas.partitions.get(TopicIdPartition(UUID(key.topic_id), key.partition))
+
+    async def _resolve_contested(self) -> None:
+        while self.position.contested or await self._has_contested.wait():
+            self._has_contested.clear()
+            for key, offsets in self.position.contested.items():
+                if (partition := self._partition(key)) is None:
+                    # A restarted node has its logs before it has its partitions.
+                    obstacle = "" if key in self._directory.logs else None
+                else:
+                    obstacle = await self._comparison.resolve(partition, range(*offsets))
+                if obstacle is not None:
+                    self._obstacles[key] = obstacle
+                elif self.position.contested[key] == offsets:
+                    self._obstacles.pop(key, None)
+                    remaining = dict(self.position.contested)
+                    del remaining[key]
+                    self.position = replace(self.position, contested=remaining)
+            await self._save()
+            await asyncio.sleep(RESOLVE_EVERY_S)
+
+    async def _scrub_when_due(self) -> None:
         while True:
             while self.position.next_log is not None:
                 await self._save()
@@ -123,7 +183,7 @@ class Scrub:
         while (offset := max(offset, opened.local_start_offset)) < min(end_offset, opened.log_end_offset):
             self._busy_since_ms = self._clock.now_ms()
             try:
-                offset, attempts = await opened.repair.scrub_segment(offset, self._pace), 0
+                offset, attempts = await opened.repair.scrub_segment(offset, partial(self._on_part, key)), 0
             except OttlaError as error:
                 attempts += 1
                 if self._directory.logs.get(key) is not opened:
@@ -139,6 +199,16 @@ class Scrub:
             if self._clock.now_ms() - self._saved_ms >= SAVE_EVERY_MS:
                 await self._save()
 
+    async def _on_part(self, key: LogKey, read_bytes: int, headers: list[BatchHeader]) -> None:
+        partition = self._partition(key)
+        if partition and (offsets := await self._comparison.contested_offsets(partition, headers)):
+            self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
+            start, end = self.position.contested.get(key, (offsets.start, offsets.stop))
+            contested = {key: (min(start, offsets.start), max(end, offsets.stop))}
+            self.position = replace(self.position, contested=self.position.contested | contested)
+            self._has_contested.set()
+        await self._pace(read_bytes)
+
     async def _pace(self, read_bytes: int) -> None:
         self.read_bytes += read_bytes
         self.remaining_bytes = max(0, self.remaining_bytes - read_bytes)
@@ -147,10 +217,11 @@ class Scrub:
         self._busy_since_ms = self._clock.now_ms()
 
     async def _save(self) -> None:
-        position, self._saved_ms = self.position, self._clock.now_ms()
-        if position != self._saved:
-            try:
-                await checkpoint.write(self._directory.disk, FILE, msgspec.msgpack.encode(position), VERSION)
-                self._saved = position
-            except OSError as error:
-                self._lines.write(logging.WARNING, "the scrub's position is not saved", error=str(error))
+        async with self._save_lock:
+            position, self._saved_ms = self.position, self._clock.now_ms()
+            if position != self._saved:
+                try:
+                    await checkpoint.write(self._directory.disk, FILE, msgspec.msgpack.encode(position), VERSION)
+                    self._saved = position
+                except OSError as error:
+                    self._lines.write(logging.WARNING, "the scrub's position is not saved", error=str(error))

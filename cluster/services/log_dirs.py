@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.repair.repairs import Repairs
+from ottla.cluster.repair.repairs import DamageReport, Repairs
 from ottla.cluster.repair.scrub import Scrub
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -44,6 +44,11 @@ class LogDirService:
         for partition in tuple(self._replicas.values()):
             if topics is None or partition.topic in topics:
                 yield partition
+
+    def damage_reports(self) -> Iterator[DamageReport]:
+        """Yield the offsets that a replica cannot read, and those at which it differs from the others."""
+        yield from self.repairs.reports()
+        yield from self.scrub.reports()
 
     async def stray_logs(self) -> list[StrayLog]:
         """Return the logs on disk that do not belong to any replica in the metadata."""

@@ -59,7 +59,7 @@ def copies_from(source: PartitionLog, missing: range = range(0)) -> Copies:
     return copies
 
 
-async def unpaced(_read_bytes: int) -> None:
+async def unpaced(_read_bytes: int, _headers: object) -> None:
     pass
 
 

@@ -201,7 +201,7 @@ class GrpcAdmin(GrpcBackups):
             usable_bytes=self._log_dir.usable_bytes,
             replicas=await map_in_pieces(replicas, describe),
             stray_logs=await map_in_pieces(await self._log_dir.stray_logs(), _stray_log),
-            damaged_ranges=map(_damaged_range, islice(self._log_dir.repairs.reports(), DAMAGED_RANGES_MAX)),
+            damaged_ranges=map(_damaged_range, islice(self._log_dir.damage_reports(), DAMAGED_RANGES_MAX)),
             unreadable_logs=self._log_dir.repairs.unreadable_logs().values(),
             reached_share_limits=self._reached_share_limits(),
         )

@@ -160,6 +160,7 @@ MENTIONED = {
     "ottla retries list",
     "ottla server",
     "ottla topics elect --unclean",
+    "ottla kafka-dump-log",
     "ottla topics reassign",
 }
 """Commands that option descriptions and messages mention without their required arguments."""

@@ -1,0 +1,98 @@
+"""A scrub finds the batches of another log that a replica's own files cannot expose."""
+
+import asyncio
+
+import pytest
+
+from ottla.client.admin import Admin
+from ottla.client.repair import find_damage, scrub_cluster
+from ottla.cluster.repair.copy_rules import crcs_of
+from ottla.lab.sim_cluster import until
+from ottla.records.batch import CRC_AT, DELETE_HORIZON_BIT, iter_headers, parse_header
+from ottla.records.record import BatchBuilder
+from tests.simulation.brokers import connect_clients
+from tests.simulation.object_storage.backed_up import LIMIT_S
+from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.simulation.test_damaged_logs import NODES, RECORDS, broker_of, until_equal
+from tests.storage.batches import batch, values_of
+
+pytestmark = pytest.mark.virtual_time
+
+
+async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int) -> None:
+    """Replace the batch at offset 10, which no checkpoint covers yet, with a valid one of the same size."""
+    await cluster.fill(range(30))
+    written = values_of(cluster.replica_on(1).log)
+    for node in cluster.nodes:
+        await node.kill()
+    builder = BatchBuilder()
+    for value in b"xx", b"yy":
+        builder.append(cluster.wall_ms(), b"k", value)
+    disk, path = cluster.node(node_id).disk, cluster.segment_paths(node_id)[0]
+    position = next(position for position, header in iter_headers(disk.files()[path]) if header.base_offset == 10)
+    disk.patch(path, position + CRC_AT, bytes(builder.build())[CRC_AT:])
+    for node in cluster.nodes:
+        node.start()
+    await cluster.until_in_sync()
+    assert values_of(cluster.replica_on(node_id).log) != written
+
+
+async def problems_after_a_scrub(cluster: ReplicatedTopic, wait_s: float = LIMIT_S) -> list[str]:
+    async with Admin(connect_clients(cluster)) as admin:
+        await scrub_cluster(admin)
+        return (await find_damage(admin, wait_s)).problems()
+
+
+@pytest.mark.parametrize("leader", [1, 2])
+async def test_a_replica_that_two_others_contradict_is_copied_again(leader: int) -> None:
+    async with replicated_topic(NODES) as cluster:
+        await misdirect_during_a_crash(cluster, 2)
+        await cluster.move_to(leader, 3 - leader, 3)
+        assert await problems_after_a_scrub(cluster) == []
+        await until_equal(cluster)
+        (stray,) = await broker_of(cluster, 2).replicas.stray_logs.all()
+        assert (stray.start_offset, stray.end_offset) == (10, 12)
+        await cluster.move_to(2, 1, 3)
+        assert await cluster.read() == RECORDS
+
+
+@pytest.mark.parametrize("wrong", [1, 2])
+async def test_two_replicas_that_differ_are_kept_and_reported_until_one_is_removed(wrong: int) -> None:
+    async with replicated_topic((1, 2)) as cluster:
+        await misdirect_during_a_crash(cluster, wrong)
+        copies = [values_of(cluster.replica_on(node_id).log) for node_id in (1, 2)]
+        problems = await problems_after_a_scrub(cluster, 10)
+        assert len(problems) == 2
+        assert "at offsets 10 to 11" in problems[0]
+        assert "node 2 has other records there" in problems[0]
+
+        for node_id in 1, 2:
+            await cluster.node(node_id).kill()
+            await asyncio.sleep(10)
+            cluster.node(node_id).start()
+            await cluster.until_in_sync()
+        assert [values_of(cluster.replica_on(node_id).log) for node_id in (1, 2)] == copies
+        async with Admin(connect_clients(cluster)) as admin:
+            assert (await find_damage(admin, 10)).problems() == problems
+            await cluster.move_to(3 - wrong)
+            await cluster.move_to(wrong, 3 - wrong)
+            assert (await find_damage(admin, LIMIT_S)).problems() == []
+        assert await cluster.read() == RECORDS
+
+
+async def test_a_replica_waits_for_a_third_one_that_is_down() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await misdirect_during_a_crash(cluster, 1)
+        await cluster.node(3).kill()
+        await cluster.until_in_sync(1, 2)
+        assert sum("no third replica" in problem for problem in await problems_after_a_scrub(cluster, 10)) == 2
+        cluster.node(3).start()
+        await until(lambda: not any(broker.scrub.position.contested for broker in cluster.brokers()), LIMIT_S, "a vote")
+        await until_equal(cluster)
+        assert await cluster.read() == RECORDS
+
+
+def test_batches_that_compaction_has_changed_are_not_compared() -> None:
+    whole = parse_header(batch(b"a", b"b"))
+    assert crcs_of([whole]) == {(whole.base_offset, whole.partition_leader_epoch): whole.crc}
+    assert crcs_of([whole._replace(records_count=1), whole._replace(attributes=DELETE_HORIZON_BIT)]) == {}
