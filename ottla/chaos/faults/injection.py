@@ -104,6 +104,10 @@ class FaultKind:
     can_wait_for_failover = False
     """The fault is active during one call of `Injection.hold()`, so `until_failover` can prolong it."""
 
+    def can_affect(self, target: ChaosTarget, node: int, files: str) -> bool:  # noqa: ARG002
+        """Return whether a node has what the fault needs. If it has not, the nemesis takes another node."""
+        return True
+
     async def apply_fault(self, injection: Injection) -> str:
         """Inject the fault, hold it and end it. Returns its observed effect, "" for none. Raises ChaosError."""
         raise NotImplementedError

@@ -134,6 +134,13 @@ class Nemesis:
             await self._wait_for_active()
 
     def _start_fault(self, number: int, fault: PlannedFault, nodes: tuple[int, ...], rng: random.Random) -> None:
+        files = fault.files or "*"
+        suitable = [node for node in self._target.ids if KINDS[fault.kind].can_affect(self._target, node, files)]
+        if nodes and suitable and set(nodes).isdisjoint(suitable):
+            other = rng.choice(suitable)
+            text = f"The fault {fault.kind} could not affect node {nodes[0]} ({fault.role}), so node {other} got it."
+            self._recorder.record(WarningRaised(self._recorder.now(), text))
+            fault, nodes = fault._replace(role="any"), (other,)
         if KINDS[fault.kind].occupies_nodes:
             self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
         failover = None
@@ -151,7 +158,7 @@ class Nemesis:
             observer=self._observer,
             interrupted=self._interrupted,
             amount=fault.amount,
-            files=fault.files or "*",
+            files=files,
             overlap=self._scenario.overlap,
             is_lasting=fault.lasting,
             leader_commits_alone=self._scenario.workload.topic_config.get("min.insync.replicas") == "1",

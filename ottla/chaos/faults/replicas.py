@@ -13,6 +13,7 @@ from typing import NamedTuple, get_args
 from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ReplicaDamage
+from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
@@ -39,20 +40,31 @@ class StoredBatch(NamedTuple):
 
 
 class DamageReplica(FaultKind):
-    """Chooses a replica, lets a subclass damage it, and waits for the repair."""
+    """Waits for a replica with records, lets a subclass damage it, and waits for the repair."""
 
     needs_own_cluster = is_exclusive = extends_test = True
     damages: tuple[ReplicaDamage, ...] = get_args(ReplicaDamage)
 
+    def can_affect(self, target: ChaosTarget, node: int, files: str) -> bool:
+        assert isinstance(target, OwnedTarget)
+        return bool(_folders_with_records(target, node, files))
+
     async def apply_fault(self, injection: Injection) -> str:
-        (node,) = injection.nodes
-        folder = _choose_folder(injection)
-        if not folder:
-            return ""
-        replica = _Replica(injection, node, folder)
-        drawn = injection.rng.choice(self.damages)
-        if not (evidence := await self._damage(injection, replica, injection.damage or drawn)):
-            return ""
+        (node,), deadline = injection.nodes, injection.recorder.now() + injection.recovery_s
+        while injection.recorder.now() < deadline and not injection.interrupted.is_set():
+            if folder := _choose_folder(injection):
+                replica, drawn = _Replica(injection, node, folder), injection.rng.choice(self.damages)
+                if evidence := await self._damage(injection, replica, injection.damage or drawn):
+                    return await self._check_repair(injection, replica, evidence)
+                # Retention or tiering has emptied the replica since its choice. The next one needs a healthy cluster.
+                if await injection.observer.wait_until_healthy(injection.recovery_s):
+                    break
+            await injection.hold(POLL_S)
+        return ""
+
+    async def _check_repair(self, injection: Injection, replica: "_Replica", evidence: str) -> str:
+        """Wait for the repair, or record a violation. Returns the evidence with the outcome."""
+        node, folder = replica.node, replica.folder
         if problem := await _wait_for_repair(injection, replica):
             text = f"{folder} on node {node} was not repaired in {injection.recovery_s:g} s: {problem}"
             injection.recorder.record(ViolationObserved(injection.recorder.now(), "unrepaired", text))
@@ -81,7 +93,9 @@ class DamageAtRestart(DamageReplica):
 
     async def _damage(self, injection: Injection, replica: "_Replica", damage: ReplicaDamage) -> str:
         rng, earlier_files = injection.rng, await replica.files()
-        await injection.hold()
+        # Tiering can empty the replica meanwhile, so only the damage that needs an earlier state waits.
+        if damage == "roll-back":
+            await injection.hold()
         down = replace(injection, nodes=self._stopped_nodes(injection))
         # The last node to stop could commit records alone, and its damaged log would be the only complete one.
         stop: Action = "kill" if injection.leader_commits_alone and len(down.nodes) > 1 else "stop"
@@ -205,16 +219,21 @@ def _rotten_bytes(
     return position, bytes([segment[position] ^ 1 << rng.randrange(8)]), f"a bit was flipped in the {field}"
 
 
-def _choose_folder(injection: Injection) -> str:
-    """Return the folder of a partition with records, half of the time one of the test's own topic; "" for none."""
-    folders = sorted(
+def _folders_with_records(target: OwnedTarget, node: int, files: str) -> list[str]:
+    """Return the folders of a node's replicas that have records in a file that matches the pattern."""
+    return sorted(
         {
             folder
-            for path, size in injection.owned.file_sizes(injection.nodes[0]).items()
-            if size and path.endswith(".log") and fnmatch(path, injection.files)
+            for path, size in target.file_sizes(node).items()
+            if size and path.endswith(".log") and fnmatch(path, files)
             if (folder := path.partition("/")[0]) != FOLDER and folder.rpartition("-")[2].isdigit()
         }
     )
+
+
+def _choose_folder(injection: Injection) -> str:
+    """Return the folder of a partition with records, half of the time one of the test's own topic; "" for none."""
+    folders = _folders_with_records(injection.owned, injection.nodes[0], injection.files)
     own = [folder for folder in folders if folder.rpartition("-")[0] == injection.observer.topic]
     candidates: Sequence[str] = injection.rng.choice((own, folders)) or folders
     return injection.rng.choice(candidates) if candidates else ""

@@ -187,6 +187,38 @@ def test_damage_that_the_scrub_misses_is_found_in_the_files(monkeypatch: pytest.
     assert "its files lack" in simulate_scenario(scenario).verdict.explanation
 
 
+def damage_of_two_replicas(role: str, files: str) -> ChaosScenario:
+    """Return a scenario in which one of the three nodes has no replica of the test's topic."""
+    rule = FaultRule(("damage-at-restart",), (role,), at=0.5, files=files)
+    workload = replace(LIGHT, replicas=2, groups=(), topic_config={"min.insync.replicas": "1"})
+    return ChaosScenario(seconds=1, workload=workload, faults=(rule,), guarantees=Guarantees(recovery_seconds=10))
+
+
+def test_damage_goes_to_a_node_that_has_records() -> None:
+    """Reduced from seed 7400024 of `random`, in which the controller had no replica with records."""
+    verdicts = [simulate_scenario(damage_of_two_replicas(f"node:{node}", "chaos-0/*")).verdict for node in (1, 2, 3)]
+    assert [verdict.result for verdict in verdicts] == ["pass"] * 3
+    (moved,) = (verdict for verdict in verdicts if verdict.faults[0].role == "any")
+    assert "damage-at-restart could not affect node" in moved.warnings[0]
+
+
+def test_damage_waits_for_records_if_tiering_has_emptied_its_replica() -> None:
+    rule = FaultRule(("damage-at-restart",), ("follower",), at=0.5, files="chaos-0/*")
+    tiered = {"remote.storage.enable": "true", "local.retention.bytes": "0"}
+    config = {"remote.storage.url": "s3://bucket", "log.retention.check.interval.ms": "200"}
+    workload = replace(LIGHT, rate=0.3, groups=(), topic_config=tiered)
+    # With this seed, the replica is empty at first, and again when its node has stopped.
+    scenario = ChaosScenario(seed=3, seconds=1, node_config=config, workload=workload, faults=(rule,))
+    verdict = simulate_scenario(scenario).verdict
+    assert verdict.result == "pass", verdict.explanation
+
+
+def test_damage_that_finds_no_records_on_any_node_does_not_pass() -> None:
+    verdict = simulate_scenario(damage_of_two_replicas("leader", "missing-0/*")).verdict
+    assert verdict.result == "inconclusive"
+    assert "had no observable effect" in verdict.explanation
+
+
 def test_an_app_and_transactions_run_together() -> None:
     """The invariant of retries reads all topics, and must get past transaction markers."""
     scenario = load_scenario("random", seed=0, seconds=6).with_features("handlers", "transactions")
