@@ -2,11 +2,15 @@
 
 import struct
 from collections.abc import Iterator
+from functools import lru_cache
+from uuid import UUID
 
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition
 from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import OFFSET_KINDS, OffsetCommitKey, OffsetCommitValue, decode_record
 from ottla.records.transactions import Marker
+from ottla.wire.errors import WireError
+from ottla.wire.primitives import read_uvarint
 
 OFFSETS_PER_STEP = 500
 """Takes a millisecond or two."""
@@ -14,9 +18,11 @@ OFFSETS_PER_STEP = 500
 _KIND = struct.Struct(">h")
 _LENGTH = struct.Struct(">h")
 _INDEX = struct.Struct(">i")
-# Version, offset, leader epoch, length of the metadata; the commit timestamp follows it.
-_VALUE = struct.Struct(">hqih")
-_TIME = struct.Struct(">q")
+# Version, offset and leader epoch. The metadata follows, then the commit timestamp and the tagged fields.
+_VALUE_START = struct.Struct(">hqi")
+_VALUE_END = struct.Struct(">q3s16s")
+_ONLY_TOPIC_ID = bytes((1, 0, 16))
+"""The number of tagged fields, the tag, and its size."""
 _PREFIXES = tuple(_KIND.pack(kind) for kind in OFFSET_KINDS)
 
 
@@ -81,10 +87,12 @@ def _replay_any(offsets: CommittedOffsets, key: bytes, value: bytes | None) -> N
 
 def _decoded(key: bytes, value: bytes) -> tuple[str, OffsetPartition, CommittedOffset] | None:
     """Decode the most common format directly. Returns None for others, which need the general codec."""
-    if len(key) < 4 or len(value) < _VALUE.size + _TIME.size or value[:2] != b"\0\3":
+    metadata_end = len(value) - _VALUE_END.size
+    if len(key) < 4 or metadata_end <= _VALUE_START.size:
         return None
-    _, offset, leader_epoch, length = _VALUE.unpack_from(value)
-    if length < 0 or len(value) != _VALUE.size + length + _TIME.size:
+    version, offset, leader_epoch = _VALUE_START.unpack_from(value)
+    committed_ms, tags, topic_id = _VALUE_END.unpack_from(value, metadata_end)
+    if version != OffsetCommitValue.TOPIC_ID_VERSION or tags != _ONLY_TOPIC_ID:
         return None
     (group_length,) = _LENGTH.unpack_from(key, 2)
     topic_at = 4 + group_length
@@ -97,10 +105,18 @@ def _decoded(key: bytes, value: bytes) -> tuple[str, OffsetPartition, CommittedO
     try:
         group = key[4:topic_at].decode()
         topic = key[topic_at + 2 : index_at].decode()
-        metadata = value[_VALUE.size : _VALUE.size + length].decode() if length else ""
-    except UnicodeDecodeError:
+        length_plus_one, metadata_at = read_uvarint(memoryview(value), _VALUE_START.size)
+        metadata = value[metadata_at:metadata_end].decode()
+    except (UnicodeDecodeError, WireError, IndexError):
         return None
-    (committed_ms,) = _TIME.unpack_from(value, _VALUE.size + length)
+    if not length_plus_one or metadata_at + length_plus_one - 1 != metadata_end:
+        return None
     (index,) = _INDEX.unpack_from(key, index_at)
-    position = CommittedOffset(offset, leader_epoch, metadata, committed_ms)
+    position = CommittedOffset(offset, leader_epoch, metadata, committed_ms, -1, _shared_id(topic_id))
     return group, OffsetPartition(topic, index), position
+
+
+@lru_cache(maxsize=1024)
+def _shared_id(topic_id: bytes) -> UUID | None:
+    """Return one object for all offsets of a topic, which saves time and memory."""
+    return UUID(bytes=topic_id) if any(topic_id) else None

@@ -7,6 +7,7 @@ Only offsets that are committed in the log can be read, so a failover never reve
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
+from uuid import UUID
 
 from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.groups.pending_offsets import PendingOffsets
@@ -24,6 +25,8 @@ class CommittedOffset(NamedTuple):
     committed_wall_ms: int
     expires_wall_ms: int = -1
     """-1 if the configured retention time applies."""
+    topic_id: UUID | None = None
+    """The topic that had the name at the commit. Offsets of release 0.1.0, and those with an expiry time, have none."""
 
 
 class OffsetPartition(NamedTuple):
@@ -112,6 +115,7 @@ class CommittedOffsets:
                     metadata=position.metadata,
                     commit_timestamp=position.committed_wall_ms,
                     expire_timestamp=position.expires_wall_ms,
+                    topic_id=position.topic_id,
                 ),
             )
             for topic_partition, position in offsets.items()
@@ -195,7 +199,7 @@ class CommittedOffsets:
 
 def _offset_of(value: OffsetCommitValue) -> CommittedOffset:
     return CommittedOffset(
-        value.offset, value.leader_epoch, value.metadata, value.commit_timestamp, value.expire_timestamp
+        value.offset, value.leader_epoch, value.metadata, value.commit_timestamp, value.expire_timestamp, value.topic_id
     )
 
 

@@ -289,7 +289,10 @@ class GroupService:
             )
         now_ms = self._now_wall_ms()
         expire_ms = now_ms + retention_ms if retention_ms >= 0 else -1
-        return CommittedOffset(request.committed_offset, request.committed_leader_epoch, metadata, now_ms, expire_ms)
+        # No version of the record has both an expiry time and a topic id.
+        topic_id = topic.topic_id if expire_ms < 0 else None
+        offset, leader_epoch = request.committed_offset, request.committed_leader_epoch
+        return CommittedOffset(offset, leader_epoch, metadata, now_ms, expire_ms, topic_id)
 
     async def _store_offsets(
         self,
@@ -347,8 +350,17 @@ class GroupService:
         if require_stable and (unstable := coordinator.offsets.unstable(group_id)):
             offsets = {**offsets, **dict.fromkeys(unstable, UNSTABLE_OFFSET)}
         if partitions is None:
-            return dict(offsets)
-        return {partition: offsets.get(partition, NO_OFFSET) for partition in partitions}
+            return {partition: offset for partition, offset in offsets.items() if self._applies(partition, offset)}
+        requested = ((partition, offsets.get(partition, NO_OFFSET)) for partition in partitions)
+        return {partition: offset if self._applies(partition, offset) else NO_OFFSET for partition, offset in requested}
+
+    def _applies(self, partition: OffsetPartition, offset: CommittedOffset) -> bool:
+        """Return False for the offset of a deleted topic whose name another topic has now.
+
+        Its tombstone is missing if the coordinator failed during the deletion, or a restore point was cut before it.
+        """
+        topic = self._metadata.image.topics_by_name.get(partition.topic)
+        return topic is None or offset.topic_id in (None, topic.topic_id)
 
     def describe(self, caller: Caller, group_id: str) -> GroupView | ConsumerGroupView:
         """Return the state of a classic or a KIP-848 group. Raises GroupIdNotFoundError."""

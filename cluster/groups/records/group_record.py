@@ -6,6 +6,7 @@ group-coordinator/src/main/resources/common/message.
 
 import struct
 from typing import ClassVar, NamedTuple, TypeVar
+from uuid import UUID
 
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
 from ottla.cluster.groups.records.consumer import CONSUMER_KINDS, ConsumerKey, ConsumerValue
@@ -43,10 +44,13 @@ class OffsetCommitValue(KafkaMessage):
     metadata: str = ""
     commit_timestamp: int = 0
     expire_timestamp: int = -1
+    topic_id: UUID | None = None
 
     VERSION: ClassVar[int] = 3
     EXPIRING_VERSION: ClassVar[int] = 1
     """The only version with an expiry time. Clients that request one do not use leader epochs."""
+    TOPIC_ID_VERSION: ClassVar[int] = 4
+    """Release 0.1.0 reads this version, too, and skips the id."""
     FLEXIBLE: ClassVar[int] = 4
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("offset", "int64", 0, 4),
@@ -54,6 +58,7 @@ class OffsetCommitValue(KafkaMessage):
         Field("metadata", "string", 0, 4),
         Field("commit_timestamp", "int64", 0, 4),
         Field("expire_timestamp", "int64", 1, 1),
+        Field("topic_id", "uuid", 4, 4, nullable_since=4, tag=0),
     )
 
 
@@ -102,6 +107,8 @@ def encode_value(value: Value | None) -> bytes | None:
     version = value.VERSION
     if isinstance(value, OffsetCommitValue) and value.expire_timestamp >= 0:
         version = value.EXPIRING_VERSION
+    elif isinstance(value, OffsetCommitValue) and value.topic_id is not None:
+        version = value.TOPIC_ID_VERSION
     flexible = version >= value.FLEXIBLE
     return _PREFIX.pack(version) + bytes(encode(value, version, flexible))
 
