@@ -2,10 +2,12 @@
 
 A log that says "this is done" is cut before the logs that have the results: a consumer commits its offset after it has
 written to a retry log, a retry is resolved after its delayed or other output, and a delayed record is deleted after its
-delivery. Two kinds of logs have no place in this order, so their high watermarks are held meanwhile:
+delivery. Three kinds of logs have no place in this order, so their high watermarks are held meanwhile:
 
 - `__transaction_state`. No transaction is decided, and the cut waits for the markers of the committed ones.
 - Dead letters. Records move there from retry logs, and a redrive moves them back.
+- `__consumer_offsets`. It also says where a group starts. A group that started during the cut would be new after a
+  restore, and would start behind the records that were written for it meanwhile.
 """
 
 import asyncio
@@ -27,7 +29,7 @@ from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.records import RemoveTopic
 from ottla.kraft.metadata.remote_log import RemoteLog
-from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from ottla.kraft.metadata.topic_roles import TopicRole, role_of, rules_of
 
 CALL_S = HOLD_S + 2
@@ -38,27 +40,28 @@ class Kind(Enum):
 
     TRANSACTIONS = auto()
     OFFSETS = auto()
-    """The committed offsets of consumer groups, and the state of share groups."""
+    SHARE_STATES = auto()
+    """They need no hold: a share group starts by a write to the offsets, and without a state it reads all records."""
     RETRY_LOGS = auto()
     DELAYS = auto()
     DEAD_LETTERS = auto()
     OTHER = auto()
 
 
-STEPS: tuple[tuple[Kind | None, tuple[Kind, ...]], ...] = (
-    (None, ()),
-    (Kind.TRANSACTIONS, ()),
-    (Kind.DEAD_LETTERS, (Kind.OFFSETS,)),
-    (None, (Kind.RETRY_LOGS,)),
-    (None, (Kind.DELAYS,)),
-    (None, (Kind.DEAD_LETTERS, Kind.OTHER)),
+STEPS: tuple[tuple[tuple[Kind, ...], tuple[Kind, ...]], ...] = (
+    ((), ()),
+    ((Kind.TRANSACTIONS,), ()),
+    ((Kind.DEAD_LETTERS, Kind.OFFSETS), (Kind.OFFSETS, Kind.SHARE_STATES)),
+    ((), (Kind.RETRY_LOGS,)),
+    ((), (Kind.DELAYS,)),
+    ((), (Kind.DEAD_LETTERS, Kind.OTHER)),
 )
 """What each step holds, and what it notes. The first two wait for markers: the first finds a node or a transaction
 that is stuck before anything is held."""
 _KINDS = {
     TopicRole.TRANSACTIONS: Kind.TRANSACTIONS,
     TopicRole.OFFSETS: Kind.OFFSETS,
-    TopicRole.SHARE_STATE: Kind.OFFSETS,
+    TopicRole.SHARE_STATE: Kind.SHARE_STATES,
     TopicRole.RETRY_LOG: Kind.RETRY_LOGS,
     TopicRole.DELAYS: Kind.DELAYS,
     TopicRole.DEAD_LETTERS: Kind.DEAD_LETTERS,
@@ -97,8 +100,9 @@ class ConsistentCut:
             # A new leader, or a new coordinator, would have ignored the steps.
             latest = await self._current_image()
             await self._check_leaders(self._registrations)
-            if latest.topic(TRANSACTIONS_TOPIC) and not first.topic(TRANSACTIONS_TOPIC):
-                raise BackupError("the first transaction has just begun")
+            for name in (TRANSACTIONS_TOPIC, OFFSETS_TOPIC):
+                if latest.topic(name) and not first.topic(name):
+                    raise BackupError(f"{name} has just been created")
             logs = await self._collect()
         finally:
             if not cancelled_by_us():
@@ -129,7 +133,9 @@ class ConsistentCut:
         await self._node.driver.read()
         return self._node.metadata.image
 
-    async def _take_step(self, held: Kind | None, noted: tuple[Kind, ...], *, is_first: bool = False) -> MetadataImage:
+    async def _take_step(
+        self, held: tuple[Kind, ...], noted: tuple[Kind, ...], *, is_first: bool = False
+    ) -> MetadataImage:
         """Let the leaders hold and note the high watermarks of some kinds of topics, and return the metadata used.
 
         A partition that is created after its step is empty in the restore point.
@@ -149,7 +155,7 @@ class ConsistentCut:
         }
         async for topic in in_slices(image.topics_by_id.values()):
             kind = _KINDS.get(role_of(topic.name), Kind.OTHER)
-            if kind is not held and kind not in noted:
+            if kind not in held and kind not in noted:
                 continue
             for number, registration in topic.partitions.items():
                 identity, step = TopicIdPartition(topic.topic_id, number), steps.get(registration.leader)
@@ -159,8 +165,10 @@ class ConsistentCut:
                 if step is None:
                     raise BackupError(f"{topic.name}-{number} has just changed its leader")
                 self._registrations.setdefault(identity, registration)
-                (step.hold if kind is held else step.note).append((identity, registration.leader_epoch))
+                if kind in held:
+                    step.hold.append((identity, registration.leader_epoch))
                 if kind in noted:
+                    step.note.append((identity, registration.leader_epoch))
                     self._missing.add(identity)
         needed = {node_id: step for node_id, step in steps.items() if is_first or step.hold or step.note}
         for reply in await call_nodes(self._peers, needed, CALL_S):

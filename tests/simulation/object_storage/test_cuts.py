@@ -83,13 +83,13 @@ async def test_a_record_that_moves_during_a_cut_is_not_skipped(step: int) -> Non
 
     async def move_all() -> None:
         await source.write("failed", topic=retry_log)
-        await source.commit_offset(1)
         await publish_with_retries(source, "handler", request("delayed", "1", delay_ms=5000))
         await source.write("resolved", topic=retry_log)
         await source.write("redriven", topic=retry_log)
         # The owner of a retry log cleans it.
         await source.delete_before(await source.write("waiting", topic=retry_log), retry_log)
-        await source.write("left", topic=dead_letters)
+        # Both may be held until the cut ends.
+        await asyncio.gather(source.write("left", topic=dead_letters), source.commit_offset(1))
 
     async with backed_up_cluster() as source:
         for topic in (TOPIC, retry_log, dead_letters):
@@ -116,6 +116,45 @@ async def test_a_delayed_record_that_is_due_during_a_cut_is_delivered(step: int)
             await cluster.offset_of(OffsetQuery.LATEST)
             await until(lambda: cluster.replica().high_watermark, LIMIT_S, "the delayed record")
             assert set((await cluster.read()).values()) == {"delayed"}
+
+
+@ALL_STEPS
+async def test_a_restore_point_with_records_for_a_new_group_has_its_first_commit(step: int) -> None:
+    async def start_group() -> None:
+        assert not await source.commit_offset(1)
+        await source.write("for the group")
+
+    async with backed_up_cluster() as source:
+        await source.create({})
+        await source.write("before the group")
+        assert await source.offset() == -1
+        await back_up_during(source, step, start_group)
+        async with restored(source) as cluster:
+            assert (await cluster.offset(), len(await cluster.read())) == ((1, 2) if step < 2 else (-1, 1))
+
+
+async def test_a_cut_fails_if_the_first_group_starts_meanwhile() -> None:
+    async with backed_up_cluster() as cluster:
+        await cluster.create({})
+        with pytest.raises(BackupError, match="__consumer_offsets has just been created"):
+            await back_up_during(cluster, 2, lambda: cluster.commit_offset(0))
+
+
+@pytest.mark.parametrize("step", [2, len(STEPS) - 1], ids=["in the restore point", "created after the restore"])
+async def test_a_topic_that_is_created_again_during_a_cut_does_not_get_the_old_offsets(step: int) -> None:
+    async def create_again() -> None:
+        await source.change(q.DeleteTopics(names=(TOPIC,)))
+        await source.create({})
+
+    async with backed_up_cluster() as source:
+        await source.create({})
+        await source.fill(range(4))
+        await source.commit_offset(4)
+        await back_up_during(source, step, create_again)
+        async with restored(source) as cluster:
+            if step != 2:
+                await cluster.create({})
+            assert (await cluster.read(), await cluster.offset()) == ({}, -1)
 
 
 async def test_a_topic_that_is_being_created_does_not_prevent_a_restore_point() -> None:

@@ -319,6 +319,25 @@ async def test_a_restore_never_has_an_acceptance_without_its_output(step: int) -
         assert (list(again), len(await cluster.read("output"))) == ([1] * (step >= 2), int(step < len(STEPS) - 1))
 
 
+@pytest.mark.parametrize("step", range(len(STEPS)))
+async def test_a_group_that_starts_during_a_cut_gets_every_restored_job(step: int) -> None:
+    async with share_cluster(stores=SimObjectStores(Random(1))) as source:
+        # The group's first topic creates the internal topics.
+        await source.create({}, "other")
+        await RawShareConsumer(source, "b", topic="other").join()
+
+        async def start_group() -> None:
+            await RawShareConsumer(source).join()
+            await source.produce(2)
+
+        await back_up_during(source, step, start_group)
+    async with share_cluster(partitions=0, seed=2, stores=source.stores) as cluster:
+        await cluster.restore()
+        jobs = list(await cluster.read())
+        assert list(await (await RawShareConsumer(cluster).join()).drain()) == jobs
+        assert jobs == ([0, 1] if step < 2 else [])
+
+
 async def drain_after_a_restore(stores: SimObjectStores, point: RestorePoint) -> list[int]:
     """Return the offsets that the group gets in a restored cluster."""
     async with share_cluster(partitions=0, seed=3, stores=stores) as cluster:
