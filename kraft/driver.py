@@ -14,7 +14,7 @@ from typing import Protocol
 
 from ottla.common.callbacks import Callbacks
 from ottla.common.node_log import get_logger
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import ErrorCode, OttlaError, first_error
 from ottla.kraft.proposals import PendingReads, Proposals
 from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.raft.errors import NotLeaderError, ProposalRefusedError
@@ -243,7 +243,7 @@ class RaftDriver:
 
     async def run_raft(self) -> None:
         """Drive the node until `stop`. Raises RaftStorageError after an I/O error: the process should then end."""
-        error: Exception | None = None
+        error: BaseException | None = None
         try:
             self._restore_state()
             async with asyncio.TaskGroup() as tasks:
@@ -251,7 +251,7 @@ class RaftDriver:
                 await self._run_until_stopped()
                 self._writer.stop()
         except* (OSError, OttlaError) as group:
-            error = _first_error(group)
+            error = first_error(group)
         finally:
             self._stopped = "it was stopped" if self._stopping else f"it failed: {error}"
             self._proposals.fail_all("this node stopped")
@@ -422,11 +422,3 @@ class RaftDriver:
 
     def _wake_up(self) -> None:
         self._wake.set()
-
-
-def _first_error(group: BaseExceptionGroup[OSError | OttlaError]) -> Exception:
-    first: BaseException = group
-    while isinstance(first, BaseExceptionGroup):
-        first = first.exceptions[0]
-    assert isinstance(first, Exception)
-    return first

@@ -23,14 +23,13 @@ from ottla.chaos.scenario import ChaosScenario, Workload
 from ottla.chaos.shares.workload import ShareClients
 from ottla.chaos.storage.restores import URL_KEY, RestoreCheck
 from ottla.chaos.storage.workload import StorageClients
-from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget, ServiceInstances
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.workload import TransactionClients
 from ottla.client.errors import ClientError
 from ottla.common.concurrency import run_uncancelled
 from ottla.errors import ErrorCode, OttlaError, first_error
-from ottla.kraft.metadata.config_definitions import SAFETY_KEYS, TOPIC_SYNONYMS
+from ottla.kraft.metadata.config_definitions import SAFETY_KEYS
 from ottla.retries import topic_names
 
 START_TIMEOUT_S = 90.0
@@ -158,8 +157,7 @@ class ChaosRun:
             await self._create_topic()
             self.phase = "starting clients"
             await self._start_clients(tasks)
-            if isinstance(self._target.admin, KafkaTargetAdmin):
-                await self._describe_topics(self._target.admin)
+            await self._describe_topics()
             self.phase, self.ready_at = "injecting faults", self.recorder.now()
             self.recorder.record(ClientsReady(self.ready_at))
             await self._inject_faults(tasks)
@@ -226,12 +224,9 @@ class ChaosRun:
         await self._target.admin.create_topic(self._topic, workload.partitions, replicas, config)
         self.observer.expects_topic = True
         await self._require_health()
-        if isinstance(self._target, SimulatedTarget):
-            node_config = self.scenario.node_config
-            config = {key: node_config[name] for key, name in TOPIC_SYNONYMS.items() if name in node_config} | config
-            self._record_topic(self._topic, replicas, config)
 
-    async def _describe_topics(self, admin: KafkaTargetAdmin) -> None:
+    async def _describe_topics(self) -> None:
+        admin = self._target.admin
         for topic in (self._topic, *(self.service.topics if self.service else ())):
             try:
                 layouts, config = await admin.layouts(self._target.ids[0], topic), await admin.topic_config(topic)
@@ -240,11 +235,9 @@ class ChaosRun:
                 self.recorder.record(WarningRaised(self.recorder.now(), text))
             else:
                 if layouts:
-                    self._record_topic(topic, min(len(layout.replicas) for layout in layouts.values()), config)
-
-    def _record_topic(self, topic: str, replicas: int, config: Mapping[str, str]) -> None:
-        safety = {key: config[key] for key in SAFETY_KEYS if key in config}
-        self.recorder.record(TopicDescribed(self.recorder.now(), topic, replicas, safety))
+                    replicas = min(len(layout.replicas) for layout in layouts.values())
+                    safety = {key: config[key] for key in SAFETY_KEYS if key in config}
+                    self.recorder.record(TopicDescribed(self.recorder.now(), topic, replicas, safety))
 
     async def _require_health(self) -> None:
         deadline = self.recorder.now() + START_TIMEOUT_S

@@ -11,6 +11,7 @@ from ottla.common.node_log import JOURNAL
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
 from ottla.embedded.machine import EmbeddedPlatform
+from ottla.errors import first_error
 from ottla.lab.pausable_loop import NODE
 
 
@@ -93,7 +94,5 @@ class EmbeddedNode:
 def _cause(task: "asyncio.Task[None]") -> BaseException | str:
     if task.cancelled():
         return "it was killed"
-    error: BaseException | None = task.exception()
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return error or "it ended"
+    error = task.exception()
+    return "it ended" if error is None else first_error(error)

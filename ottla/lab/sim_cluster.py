@@ -18,6 +18,7 @@ from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import wall_ms
 from ottla.common.interleaving import INTERLEAVING, Interleaving
+from ottla.errors import first_error
 from ottla.lab.disk import SimDisk
 from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of
@@ -189,10 +190,8 @@ class SimNode:
     def take_outcome(self) -> str:
         """Return the error that ended the last run, for a node that was expected to end by itself."""
         error = self.outcome()
-        while isinstance(error, BaseExceptionGroup):
-            error = error.exceptions[0]
         self._task = None
-        return str(error)
+        return str(error and first_error(error))
 
     def outcome(self) -> BaseException | None:
         """Return the exception that ended the last run, if there was one."""

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.backups.expiry import expired_points
-from ottla.cluster.object_storage.chains.chain_store import LOST, result_or_error
+from ottla.cluster.object_storage.chains.chain_store import LOST
 from ottla.cluster.object_storage.chains.lost_objects import LostObjects
 from ottla.cluster.object_storage.chains.object_format import damaged, digest
 from ottla.cluster.object_storage.dependencies import StorageDependencies
@@ -23,6 +23,7 @@ from ottla.cluster.object_storage.messages import LISTING_AGE_MAX_MS
 from ottla.cluster.object_storage.stores import Stores
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.common import formats
+from ottla.common.concurrency import run_to_their_ends
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.delta import MetadataDelta
@@ -250,11 +251,7 @@ async def _read_changes(
         if not (unread := sorted(required - results.keys()) or [(a + b) // 2 for a, b in changes]):
             return results
         group = unread[:READS_MAX]
-        reads = (result_or_error(read(points[index])) for index in group)
-        for index, result in zip(group, await asyncio.gather(*reads), strict=True):
-            if isinstance(result, OttlaError):
-                raise result
-            results[index] = result
+        results.update(zip(group, await run_to_their_ends(read(points[index]) for index in group), strict=True))
 
 
 def _known_losses(image: MetadataImage, notes: Iterable[LostOffsets]) -> list[KnownLoss]:

@@ -1,17 +1,17 @@
 """Clients for the topics of a service that use librdkafka, for a cluster without gRPC."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
-from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import Consumer
 from confluent_kafka import TopicPartition as KafkaPartition
 
 from ottla.chaos.apps.ports import Acknowledgement
-from ottla.chaos.clients.kafka import LOOKUP_TIMEOUT_S, POLL_RECORDS_MAX, KafkaWorkloadProducer
+from ottla.chaos.clients.kafka import LOOKUP_TIMEOUT_S, POLL_RECORDS_MAX, KafkaWorkloadProducer, in_thread
 from ottla.chaos.clients.ports import POLL_S, ClientSetup
 from ottla.chaos.clients.settings import SETTINGS
 from ottla.chaos.faults.failover import CONSUMER_CONFIG
@@ -22,8 +22,6 @@ from ottla.client.records import ConsumerRecord, TopicPartition
 PRODUCER_SETTINGS = {"partitioner": "murmur2_random", "socket.timeout.ms": "5000"}
 DELIVERY_TIMEOUT_S = 300
 """After a timeout, librdkafka may duplicate other records, which would look like a mistake of the service."""
-
-T = TypeVar("T")
 
 
 class KafkaAppProducer:
@@ -64,14 +62,14 @@ class KafkaAppReader:
                 raise ClientError(f"the end of {partition} was not found within {LOOKUP_TIMEOUT_S} s")
             return int(watermarks[1])
 
-        return await self._in_thread(lambda: {partition: look_up(partition) for partition in partitions})
+        return await in_thread(self._threads, lambda: {partition: look_up(partition) for partition in partitions})
 
     def assign(self, offsets: dict[TopicPartition, int]) -> None:
         self._partitions = [KafkaPartition(*partition, offset) for partition, offset in offsets.items()]
         self._consumer.assign(self._partitions)
 
     async def poll_records(self) -> list[ConsumerRecord]:
-        records, self._positions = await self._in_thread(self._poll_available)
+        records, self._positions = await in_thread(self._threads, self._poll_available)
         return records
 
     def _poll_available(self) -> tuple[list[ConsumerRecord], dict[TopicPartition, int]]:
@@ -92,14 +90,8 @@ class KafkaAppReader:
 
     async def committed(self, partitions: Sequence[TopicPartition]) -> dict[int, int]:
         asked = [KafkaPartition(*partition) for partition in partitions]
-        commits = await self._in_thread(lambda: self._uncommitted.committed(asked, LOOKUP_TIMEOUT_S))
+        commits = await in_thread(self._threads, lambda: self._uncommitted.committed(asked, LOOKUP_TIMEOUT_S))
         return {commit.partition: commit.offset for commit in commits if commit.offset >= 0}
-
-    async def _in_thread(self, call: Callable[[], T]) -> T:
-        try:
-            return await asyncio.get_running_loop().run_in_executor(self._threads, call)
-        except KafkaException as error:
-            raise ClientError(str(error)) from error
 
 
 @asynccontextmanager

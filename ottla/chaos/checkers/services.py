@@ -94,6 +94,8 @@ class ServiceChecker:
         self._name = f"`{app.service}`" if app.service else "the service"
         self._inputs = "requests" if app.input else f"records of `{app.topics[0]}`"
         self._pauses = list(self._measure_pauses())
+        self._repeated = list(self._find_repeated())
+        self._in_flight = self._count_in_flight()
 
     def anomalies(self) -> Iterator[Anomaly]:
         """Return one anomaly for each name and fault, with the ids of all its inputs."""
@@ -107,7 +109,7 @@ class ServiceChecker:
                 violations = (self._missing(sent)._replace(fault=fault) for sent in stalled)
                 yield from self._by_fault("app-stalled", violations, host_explains=by_host)
         if self._app.promise == "exactly-once":
-            yield from self._by_fault("duplicate-effect", self._repeated())
+            yield from self._by_fault("duplicate-effect", self._repeated)
         if self._app.promises_order:
             yield from self._by_fault("effect-order", self._reordered())
         yield from self._long_pauses()
@@ -115,7 +117,7 @@ class ServiceChecker:
     def _missing(self, sent: AppRecordSent) -> _Violation:
         return _Violation(sent, self._nearest_fault(sent), (sent, *self._ledger.results.get(sent.id, ())[-2:]))
 
-    def _repeated(self) -> Iterator[_Violation]:
+    def _find_repeated(self) -> Iterator[_Violation]:
         for sent in self._ledger.inputs.values():
             results = self._ledger.results.get(sent.id, ())
             if extra := next((result for result in results if result.count > self._results.per_input), None):
@@ -241,7 +243,7 @@ class ServiceChecker:
             yield "The results of the service were not read at the end."
         if not any(self._ledger.results.get(sent.id) for sent in self._acknowledged):
             yield "No input of the service had a result."
-        met = list(zip(self._history.faults, self._in_flight(), strict=True))
+        met = list(zip(self._history.faults, self._in_flight, strict=True))
         of_service = [count for fault, count in met if fault.instances]
         if met and not any(of_service or [count for _, count in met]):
             yield (
@@ -264,7 +266,7 @@ class ServiceChecker:
                 f"common order: give each result the key of its input, or remove `ordered`."
             )
 
-    def _in_flight(self) -> list[int]:
+    def _count_in_flight(self) -> list[int]:
         """Count for each fault the inputs since the previous one that were certainly unfinished when it began."""
         finished, counts, since = self._ledger.finished, [], 0.0
 
@@ -287,9 +289,9 @@ class ServiceChecker:
         causes = CAUSES | ({"unhandled": CAUSES_OF_LOST_REQUESTS + CAUSES["unhandled"]} if self._app.input else {})
         return ServiceOutcome(
             inputs=len(self._acknowledged),
-            repeated=sum(1 for _ in self._repeated()),
+            repeated=len(self._repeated),
             dead_letters=self._dead_letters(),
-            in_flight=self._in_flight(),
+            in_flight=self._in_flight,
             pauses=self._pauses,
             possible_causes={anomaly.name: causes[anomaly.name] for anomaly in anomalies if anomaly.name in causes},
         )

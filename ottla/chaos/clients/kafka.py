@@ -4,6 +4,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import Any, TypeVar
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
@@ -105,7 +106,7 @@ class KafkaWorkloadConsumer:
 
     async def disconnect(self) -> None:
         try:
-            await asyncio.shield(self._in_thread(self._consumer.close))
+            await asyncio.shield(in_thread(self._thread, self._consumer.close))
         finally:
             self._thread.shutdown(wait=False)
 
@@ -119,7 +120,7 @@ class KafkaWorkloadConsumer:
         self._polled = [record for record in self._polled if record[0] not in revoked]
 
     async def poll_values(self) -> list[Polled]:
-        await self._in_thread(self._poll_available)
+        await in_thread(self._thread, self._poll_available)
         records, self._polled = self._polled, []
         return records
 
@@ -136,17 +137,20 @@ class KafkaWorkloadConsumer:
 
     async def commit_offsets(self, offsets: Mapping[int, int]) -> None:
         positions = [TopicPartition(self._setup.topic, *offset) for offset in offsets.items()]
-        for committed in await self._in_thread(lambda: self._consumer.commit(offsets=positions, asynchronous=False)):
+        commits = await in_thread(self._thread, lambda: self._consumer.commit(offsets=positions, asynchronous=False))
+        for committed in commits:
             if committed.error is not None:
                 raise ClientError(str(committed.error))
 
     async def end_offsets(self) -> list[int]:
         partitions = [TopicPartition(self._setup.topic, index) for index in range(self._setup.partitions)]
-        look_up = self._consumer.get_watermark_offsets
-        return await self._in_thread(lambda: [look_up(partition, LOOKUP_TIMEOUT_S)[1] for partition in partitions])
+        look_up = partial(self._consumer.get_watermark_offsets, timeout=LOOKUP_TIMEOUT_S)
+        return await in_thread(self._thread, lambda: [look_up(partition)[1] for partition in partitions])
 
-    async def _in_thread(self, call: Callable[[], T]) -> T:
-        try:
-            return await asyncio.get_running_loop().run_in_executor(self._thread, call)
-        except KafkaException as error:
-            raise ClientError(str(error)) from error
+
+async def in_thread(executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
+    """Make a blocking call of the library. Raises ClientError."""
+    try:
+        return await asyncio.get_running_loop().run_in_executor(executor, call)
+    except KafkaException as error:
+        raise ClientError(str(error)) from error

@@ -93,7 +93,6 @@ class KafkaTargetAdmin(KafkaClient):
         raise_for_code(result.error_code, result.error_message, f"topic {topic}")
 
     async def topic_config(self, topic: str) -> dict[str, str]:
-        """Return the settings of a topic, including the cluster's defaults."""
         resource = describe_configs.DescribeConfigsResource(
             resource_type=TOPIC_RESOURCE, resource_name=topic, configuration_keys=None
         )

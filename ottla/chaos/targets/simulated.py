@@ -28,6 +28,8 @@ from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError, first_error
+from ottla.kraft.metadata.config_definitions import TOPIC_KEYS
+from ottla.kraft.metadata.effective_config import config_layers
 from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
@@ -270,6 +272,11 @@ class _SimulatedAdmin:
 
     async def create_topic(self, topic: str, partitions: int, replicas: int, config: Mapping[str, str]) -> None:
         await self._admin.create_topic(topic, partitions=partitions, replication_factor=replicas, configs=config)
+
+    async def topic_config(self, topic: str) -> dict[str, str]:
+        broker = self._broker(self._cluster.ids[0])
+        layers = config_layers(broker.image, topic=topic, node_id=broker.node_id, static=broker.config.static)
+        return {key: layers.topic_value(key)[0] for key in TOPIC_KEYS}
 
     async def delete_topic(self, topic: str) -> None:
         await self._admin.delete_topic(topic)

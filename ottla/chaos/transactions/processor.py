@@ -15,6 +15,7 @@ from ottla.chaos.transactions.ports import ProcessorSetup, TransactionalProducer
 from ottla.chaos.transactions.reader import CommittedReader
 from ottla.chaos.transactions.topics import TransactionTopics
 from ottla.client.errors import ClientError
+from ottla.common.concurrency import run_to_their_ends
 
 BACK_TO_BACK_SHARE = 0.5
 """So many transactions begin while the markers of the one before may still be on their way."""
@@ -160,9 +161,7 @@ class Processor:
             # The zombie continues while its successor has a transaction that it could end or write into.
             successor = self._transact(self._rng.choice(("commit", "abort")), partitions)
             zombie = self._write_and_commit(transaction, partitions[split:])
-            for error in await asyncio.gather(successor, zombie, return_exceptions=True):
-                if error is not None:
-                    raise error
+            await run_to_their_ends((successor, zombie))
         finally:
             await transaction.producer.kill()
 

@@ -16,7 +16,7 @@ from ottla.app.handlers.user_trace import user_trace
 from ottla.cli.handlers.loading import NoAppError, load
 from ottla.cli.terminal import echo
 from ottla.common.child_process import parent_connection
-from ottla.errors import OttlaError
+from ottla.errors import OttlaError, first_error
 
 log = logging.getLogger("ottla")
 
@@ -87,14 +87,12 @@ def serve(target: str, parent: ParentProcess | None = None) -> ExitCode:
     try:
         app.run()
     except Exception as error:  # noqa: BLE001 - as above
-        _print(error)
+        _print(first_error(error))
         return ExitCode.FAILED
     return ExitCode.OK
 
 
-def _print(error: Exception) -> None:
-    while isinstance(error, ExceptionGroup):
-        error = error.exceptions[0]
+def _print(error: BaseException) -> None:
     if isinstance(error, OttlaError):
         echo(f"ottla: {error}", err=True)
     else:
