@@ -6,6 +6,7 @@ from functools import cache
 from tests.support.tracked import ROOT
 
 NIGHTLY = {
+    "seeds-chaos": r"ottla/chaos/test_(services|simulation).py",
     "suite-librdkafka": r"compat/test_suites.py.*\[librdkafka",
     "suites": r"compat/test_suites.py",
     "old-java-clients": r"compat/clients/test_old_clients.py::test_java_client",
@@ -38,7 +39,7 @@ NIGHTLY = {
 """A test of the level `nightly` belongs to the first stage whose pattern matches its id below tests/."""
 NEW_SEEDS = {"seeds-brokers": r"simulation/", "seeds-chaos": r"ottla/chaos/", "seeds-others": r""}
 """These stages repeat the files of the lower levels that have random inputs, with more and other seeds."""
-STAGES = (*NEW_SEEDS, *NIGHTLY)
+STAGES = tuple(NEW_SEEDS | NIGHTLY)
 
 
 def stage_of(test_id: str, level: str) -> str | None:

@@ -25,6 +25,8 @@ from ottla.lab.loop import simulate
 from ottla.lab.nodes import Action
 
 pytestmark = pytest.mark.level("ci")
+NIGHTLY = pytest.mark.level("nightly")
+"""For a variant of a case that runs at the level `ci`."""
 
 Mistake = Literal["", "commits first", "reorders", "hangs", "does nothing"]
 SCENARIO = """
@@ -150,7 +152,10 @@ def verdict_on(billing: Billing, keys: str, interrupt_at_s: float | None = None)
     return verdict
 
 
-@pytest.mark.parametrize("keys", [RECORDS + TO_TOPIC + 'ordered = true\ngroup = "billing"', REQUESTS + TO_DATABASE])
+@pytest.mark.parametrize(
+    "keys",
+    [RECORDS + TO_TOPIC + 'ordered = true\ngroup = "billing"', pytest.param(REQUESTS + TO_DATABASE, marks=NIGHTLY)],
+)
 def test_a_correct_service_passes(keys: str) -> None:
     verdict = verdict_on(Billing(), keys)
     assert verdict.result == "pass", verdict.explanation
@@ -163,7 +168,7 @@ def test_a_correct_service_passes(keys: str) -> None:
     ("mistake", "keys", "anomaly"),
     [
         ("commits first", RECORDS + TO_TOPIC + 'group = "billing"', "unhandled"),
-        ("commits first", RECORDS + TO_DATABASE, "unhandled"),
+        pytest.param("commits first", RECORDS + TO_DATABASE, "unhandled", marks=NIGHTLY),
         ("commits first", REQUESTS + TO_TOPIC, "unhandled"),
         ("", RECORDS + TO_DATABASE + 'promise = "exactly-once"', "duplicate-effect"),
         ("reorders", RECORDS + TO_TOPIC + "ordered = true", "effect-order"),
@@ -176,6 +181,7 @@ def test_a_mistake_is_found(mistake: Mistake, keys: str, anomaly: str) -> None:
     assert (verdict.result, {anomaly.name for anomaly in verdict.anomalies}) == ("fail", {anomaly}), verdict.explanation
 
 
+@NIGHTLY
 def test_bursts_grow_until_a_fast_service_has_a_backlog() -> None:
     verdict = verdict_on(Billing("commits first", work_s=0.005), RECORDS + TO_TOPIC)
     assert "never reached `invoices`" in verdict.explanation
@@ -190,7 +196,12 @@ def test_bursts_grow_until_a_fast_service_has_a_backlog() -> None:
             RECORDS + TO_TOPIC.replace('regex = ".+"', 'header = "id"'),
             "`header` finds no id in a record of invoices",
         ),
-        ("", RECORDS + TO_TOPIC.replace('regex = ".+"', "key = true"), "its results have ids such as 'key-0'"),
+        pytest.param(
+            "",
+            RECORDS + TO_TOPIC.replace('regex = ".+"', "key = true"),
+            "its results have ids such as 'key-0'",
+            marks=NIGHTLY,
+        ),
     ],
 )
 def test_a_service_without_results_gets_no_fault(mistake: Mistake, keys: str, reason: str) -> None:

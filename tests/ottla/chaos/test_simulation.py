@@ -44,16 +44,22 @@ pytestmark = pytest.mark.level("ci")
 LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups=(("grpc",),))
 
 
-@pytest.mark.parametrize("kind", [each for each in KINDS if each not in ("rolling-upgrade", "memory-pressure")])
-def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
-    # The other nodes have no clients to respond to.
-    roles = ("leader", "coordinator", *(() if kind.endswith("-responses") else ("follower", "controller")))
+@pytest.mark.parametrize(
+    ("kind", "role"),
+    [
+        pytest.param(kind, role, marks=pytest.mark.level("ci" if role == "leader" else "nightly"))
+        for kind in KINDS
+        if kind not in ("rolling-upgrade", "memory-pressure")
+        # The other nodes have no clients to respond to.
+        for role in ("leader", "coordinator", *(() if kind.endswith("-responses") else ("follower", "controller")))
+    ],
+)
+def test_a_fault_takes_effect_on_every_role(kind: str, role: str) -> None:
     workload = replace(LIGHT, padding_bytes=1500) if kind == "wrong-mtu" else LIGHT
-    for role in roles:
-        rule = FaultRule((kind,), (role,), at=0.5)
-        verdict = simulate_scenario(ChaosScenario(seed=len(role), seconds=3, workload=workload, faults=(rule,))).verdict
-        assert verdict.result == "pass", verdict.explanation
-        assert [each.kind for each in verdict.faults] == [kind]
+    rule = FaultRule((kind,), (role,), at=0.5)
+    verdict = simulate_scenario(ChaosScenario(seed=len(role), seconds=3, workload=workload, faults=(rule,))).verdict
+    assert verdict.result == "pass", verdict.explanation
+    assert [each.kind for each in verdict.faults] == [kind]
 
 
 @pytest.mark.parametrize("seed", seeds(16))
@@ -84,7 +90,14 @@ def test_a_restore_has_the_cause_of_every_effect(seed: int) -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
-@pytest.mark.parametrize("name", ["damaged-outage", "repair", "slow-disk", "wrong-mtu"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "damaged-outage",
+        "wrong-mtu",
+        *(pytest.param(name, marks=pytest.mark.level("nightly")) for name in ("repair", "slow-disk")),
+    ],
+)
 def test_one_damaged_or_sick_node_does_not_matter(name: str) -> None:
     scenario = load_scenario(name, seed=0)
     verdict = simulate_scenario(replace(scenario, workload=replace(scenario.workload, rate=2))).verdict
@@ -159,6 +172,7 @@ def test_no_consumer_is_sent_to_a_follower_that_cannot_read() -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize(("detects", "anomaly"), [("false", "no-adaptation"), ("true", "judged-slow")])
 def test_the_checks_of_a_slow_node_can_fail(detects: str, anomaly: str) -> None:
     scenario = load_scenario("slow-disk", seed=0, node_config={"slow.broker.detection.enable": detects})
