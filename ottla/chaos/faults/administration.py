@@ -28,7 +28,7 @@ SETTINGS = {
 class Reassign(FaultKind):
     """Moves a partition's replica off a node, and back. The first partitions of the transactions' topics follow it."""
 
-    overlaps_itself = False
+    changes = "assignments"
 
     async def apply_fault(self, injection: Injection) -> str:
         observer, node = injection.observer, injection.nodes[0]
@@ -88,7 +88,7 @@ class ChangeSettings(FaultKind):
     """Changes settings of the test's topics again and again, and then restores them. No value deletes a record."""
 
     needs_own_cluster = True
-    overlaps_itself = False
+    changes = "settings"
 
     async def apply_fault(self, injection: Injection) -> str:
         observer, rng = injection.observer, injection.rng

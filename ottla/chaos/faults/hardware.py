@@ -154,10 +154,10 @@ class ClockJump(HardwareFault):
     """Sets the clock of running nodes."""
 
     # Two wrong clocks can leave no majority, and nodes then refuse the timestamps of their clients.
-    overlaps_itself = False
+    changes = "clocks"
 
 
-class ClockAtBoot(HardwareFault):
+class ClockAtBoot(ClockJump):
     """Restarts nodes with a wrong clock."""
 
     async def apply_fault(self, injection: Injection) -> str:

@@ -93,8 +93,8 @@ class FaultKind:
     needs_own_cluster = False
     is_exclusive = False
     """The fault needs a healthy cluster and overlaps with no other, because no cluster is expected to survive that."""
-    overlaps_itself = True
-    """Two faults of this kind may be active at once."""
+    changes = ""
+    """Two faults that change the same thing, such as "clocks", are never active at once."""
     occupies_nodes = True
     """The fault waits until its nodes have no other fault, and they get no other one meanwhile."""
     affects_all = False

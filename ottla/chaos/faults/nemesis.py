@@ -130,7 +130,8 @@ class Nemesis:
     async def _prepare(self, fault: PlannedFault) -> None:
         if fault.lasting:
             await self._wait_until(self._recorder.now() + BASELINE_S)
-        if not KINDS[fault.kind].overlaps_itself and fault.kind in self._observer.faulty.values():
+        changes = KINDS[fault.kind].changes
+        if changes and any(KINDS[kind].changes == changes for kind in self._observer.faulty.values()):
             await self._wait_for_active()
 
     def _start_fault(self, number: int, fault: PlannedFault, nodes: tuple[int, ...], rng: random.Random) -> None:

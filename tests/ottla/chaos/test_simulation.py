@@ -233,6 +233,15 @@ def test_damage_that_finds_no_records_on_any_node_does_not_pass() -> None:
     assert "had no observable effect" in verdict.explanation
 
 
+def test_wrong_clocks_of_different_kinds_do_not_overlap() -> None:
+    """Reduced from seed 20270119 of `random`, in which most clocks were wrong, and a write was refused for good."""
+    rules = FaultRule(("clock-at-boot",), ("node:1",), 3, at=0.5), FaultRule(("clock-jump",), ("node:2",), 1, at=1)
+    first, second = simulate_scenario(
+        ChaosScenario(seconds=6, overlap=True, workload=LIGHT, faults=rules)
+    ).verdict.faults
+    assert first.time <= second.start
+
+
 def test_an_app_and_transactions_run_together() -> None:
     """The invariant of retries reads all topics, and must get past transaction markers."""
     scenario = load_scenario("random", seed=0, seconds=6).with_features("handlers", "transactions")
