@@ -24,7 +24,7 @@ from ottla.kraft.metadata.config_definitions import (
 )
 from ottla.kraft.metadata.config_engine import Definition, definitions
 from ottla.kraft.metadata.group_config import GROUP_KEYS, GROUP_LIMITS
-from ottla.kraft.metadata.kafka_settings import IGNORED, OTHER_SPELLINGS, REFUSED
+from ottla.kraft.metadata.kafka_settings import IGNORED, OTHER_SPELLINGS, REFUSED, REFUSED_FOR_TOPICS, RefusedKeys
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import ADVERTISED
 
@@ -126,6 +126,12 @@ the second column are accepted.
 
 """
 
+NOT_SUPPORTED_FOR_TOPICS = """
+The same applies to these topic settings. The accepted values are Kafka's defaults; a node neither stores nor describes
+them.
+
+"""
+
 
 def document() -> str:
     """Return docs/reference/configuration.md."""
@@ -146,12 +152,16 @@ def document() -> str:
             WITHOUT_MEANING,
             _table(("purpose", "keys"), ((purpose, _codes(keys.split())) for purpose, keys in IGNORED.items())),
             NOT_SUPPORTED,
-            _table(
-                ("keys", "accepted", "reason"),
-                ((_codes(keys.split()), _codes(harmless), reason) for keys, reason, harmless in REFUSED),
-            ),
+            _refused_table(REFUSED),
+            NOT_SUPPORTED_FOR_TOPICS,
+            _refused_table(REFUSED_FOR_TOPICS),
         )
     )
+
+
+def _refused_table(refused: Iterable[RefusedKeys]) -> str:
+    rows = ((_codes(keys.split()), _codes(harmless), reason) for keys, reason, harmless in refused)
+    return _table(("keys", "accepted", "reason"), rows)
 
 
 def _node_rows() -> Iterator[Sequence[str]]:

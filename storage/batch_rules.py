@@ -19,7 +19,7 @@ from ottla.records.compression import MAGIC_BYTES, Compression, codec, decompres
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import RECORD_BYTES_MIN, keyed_records, read_varint
 from ottla.storage.errors import BatchTooLargeError, InvalidTimestampError
-from ottla.storage.log_config import INT64_MAX, LogConfig
+from ottla.storage.log_config import ABOVE_MAXIMUM_REMEDY, INT64_MAX, MAX_MESSAGE_BYTES, LogConfig
 
 _BROKER_ONLY_BITS = LOG_APPEND_TIME_BIT | DELETE_HORIZON_BIT
 DECODED_RECORDS_MAX = 50_000
@@ -88,8 +88,9 @@ def undecodable(error: CorruptBatchError) -> InvalidRecordError:
 def _check_header(header: BatchHeader, config: LogConfig) -> None:
     """Check the header on its own."""
     if header.size > config.max_message_bytes:
+        remedy = ABOVE_MAXIMUM_REMEDY if header.size > MAX_MESSAGE_BYTES else "send smaller batches, or raise it"
         raise BatchTooLargeError(
-            f"record batch of {header.size} bytes exceeds max.message.bytes={config.max_message_bytes}"
+            f"record batch of {header.size} bytes exceeds max.message.bytes={config.max_message_bytes}: {remedy}"
         )
     attributes, count = header.attributes, header.records_count
     if attributes & CONTROL_BIT:

@@ -11,6 +11,10 @@ MAX_MESSAGE_BYTES = 16 << 20
 """The maximum of `max.message.bytes`. All listeners and the streams between nodes transfer a batch in one piece, and
 while a node copies it, other requests wait.
 """
+ABOVE_MAXIMUM_REMEDY = (
+    f"no topic accepts more than {MAX_MESSAGE_BYTES} bytes, even if a larger limit was requested; send fewer records "
+    "at a time, compress them, or keep large values in an object store (docs/guides/large-values.md)"
+)
 MAX_BATCH_BYTES = MAX_MESSAGE_BYTES + (64 << 10)
 """The largest record batch in any log. Records that a group retries or gives up are copied to another topic with some
 additional headers: the copy of the largest record must fit there.

@@ -24,7 +24,7 @@ from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.assignments import MAX_PARTITIONS_PER_REQUEST
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS
-from ottla.kraft.metadata.configs import accepted_without_effect
+from ottla.kraft.metadata.configs import accepted_without_effect, lowered_values
 from ottla.kraft.metadata.effective_config import broker_value, store_url, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL
@@ -65,6 +65,7 @@ class AdminService(MetadataView):
     ) -> None:
         super().__init__(node_id, controller, metadata, static, follower, advertised_metadata, authorizer=authorizer)
         self._quotas = quotas
+        self._lines = RateLimitedLogger(log)
         self.on_change: Callbacks[Caller, ControllerRequest, Reply | None] = Callbacks()
         """Runs for each request that the controller has answered, or with None if its outcome is unknown."""
         self.check_store: Callable[[str], Awaitable[None]] | None = None
@@ -138,6 +139,9 @@ class AdminService(MetadataView):
         self.on_change.run(caller, request, reply)
         if ignored := accepted_without_effect(request, reply):
             log.info("settings of Kafka that have no meaning here are ignored", keys=",".join(sorted(ignored))[:1000])
+        for resource, reason in lowered_values(request, reply).items():
+            kind = resource.type.name.lower()
+            self._lines.write(logging.WARNING, "setting lowered", type=kind, name=resource.name, reason=reason)
         return reply
 
     def _mutations(self, request: ControllerRequest) -> int:

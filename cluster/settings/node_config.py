@@ -356,7 +356,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     ignored_keys: tuple[str, ...] = ()
     """The given settings of Kafka that have no meaning here."""
     warnings: tuple[str, ...] = ()
-    """Sentences about other settings that were given and have no effect."""
+    """Sentences about other settings that do not apply as they were given."""
     translation: Translation | None = None
     """Set if the settings were written for Kafka."""
     nodes_on_host: int = 1
@@ -432,6 +432,8 @@ def load(
         try:
             if _has_effect(setting, keys):
                 values[key] = _parse(key, setting)
+                if key in BROKER_KEYS and (lowering := BROKER_KEYS[key].lowering(str(setting.value))):
+                    warnings.append(lowering)
             else:
                 ignored.append(key)
         except ConfigurationError as error:

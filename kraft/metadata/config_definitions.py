@@ -7,9 +7,9 @@ of the same meaning (TOPIC_SYNONYMS). docs/reference/configuration.md is generat
 import types
 from typing import Annotated, Literal
 
-from msgspec import Meta
+from msgspec import Meta, structs
 
-from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, INT64_MIN, Definition, definitions, dotted
+from ottla.kraft.metadata.config_engine import CAPPED, INT32_MAX, INT64_MAX, INT64_MIN, Definition, definitions, dotted
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, RemoteTopicConfig
 from ottla.kraft.metadata.scrub_config import ScrubConfig
@@ -102,10 +102,12 @@ class TopicConfig(RemoteTopicConfig, frozen=True, kw_only=True, rename=dotted):
     ] = INT64_MAX
     max_message_bytes: Annotated[
         int,
+        CAPPED,
         Meta(
             ge=62,
             le=MAX_MESSAGE_BYTES,
-            description="The largest accepted record batch, after compression. While a node copies a large batch, "
+            description="The largest accepted record batch, after compression. A larger value than the maximum is "
+            "accepted: the maximum is stored, and the node logs a warning. While a node copies a large batch, "
             "other requests wait: some milliseconds per megabyte. The limit never stops a record from moving to "
             "retry logs and dead-letter topics.",
         ),
@@ -474,14 +476,10 @@ CLUSTER_ONLY_KEYS = frozenset(
 def _broker_keys() -> dict[str, Definition]:
     topic = definitions(TopicConfig)
     synonyms = {
-        broker_key: Definition(
-            broker_key,
-            topic[key].field,
-            topic[key].type,
-            topic[key].default,
-            f"The default of `{key}` for topics that do not set it. {topic[key].documentation}",
-            topic[key].minimum,
-            topic[key].maximum,
+        broker_key: structs.replace(
+            topic[key],
+            key=broker_key,
+            documentation=f"The default of `{key}` for topics that do not set it. {topic[key].documentation}",
         )
         for key, broker_key in TOPIC_SYNONYMS.items()
     }

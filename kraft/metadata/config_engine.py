@@ -22,6 +22,8 @@ INT64_MAX = 2**63 - 1
 INT32_MAX = 2**31 - 1
 KEY_LENGTH_MAX = 100
 """The maximum length of a key that is compared with the known ones, which are all shorter."""
+CAPPED = Meta(extra={"is_capped": True})
+"""Marks a whole number for which Kafka allows more than Ottla: a larger value means the maximum."""
 
 
 def dotted(field: str) -> str:
@@ -40,6 +42,7 @@ class Definition(Struct, frozen=True):
     minimum: float | None = None
     maximum: float | None = None
     list_of: str = ""
+    is_capped: bool = False
 
     def parse(self, text: str) -> Any:
         """Parse a value. Raises InvalidConfigError naming the key, the value and what is allowed."""
@@ -52,10 +55,21 @@ class Definition(Struct, frozen=True):
         if " " in text and (self._choices or self.list_of):
             # Lists may be written with or without spaces.
             text = ",".join(part.strip() for part in text.split(","))
+        if self.lowering(text):
+            return self.maximum
         try:
             return msgspec.convert(self._java_number(text), self.type, strict=False)
         except msgspec.ValidationError as error:
             raise InvalidConfigError(f"{self.key}={text!r}: must be {self.allowed}") from error
+
+    def lowering(self, text: str) -> str | None:
+        """Return a sentence for the log if `parse` lowers this value to the maximum."""
+        if not self.is_capped or self.maximum is None:
+            return None
+        number = self._java_number(text.strip())
+        if isinstance(number, int) and number > self.maximum:
+            return f"{self.key}={number} is above the maximum, so {self.maximum} applies"
+        return None
 
     def _java_number(self, text: str) -> str | float:
         """Parse the notations that Java accepts and JSON does not, such as +1, 007 and .5."""
@@ -119,6 +133,7 @@ def definitions(struct: type[Struct]) -> dict[str, Definition]:
             _meta_attribute(metas, "ge"),
             _meta_attribute(metas, "le"),
             _meta_attribute(metas, "title") or "",
+            CAPPED in metas,
         )
     return by_key
 

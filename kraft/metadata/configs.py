@@ -1,17 +1,17 @@
 """Sets and removes configuration values. If a change affects elections, they follow in the same log entry."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from msgspec import structs
 
 from ottla.kraft.metadata.client_metrics import CLIENT_METRICS_KEYS, check_client_metrics
-from ottla.kraft.metadata.config_definitions import BROKER_KEYS, SAFETY_KEYS, TOPIC_SYNONYMS
+from ottla.kraft.metadata.config_definitions import BROKER_KEYS, SAFETY_KEYS, TOPIC_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.draft import ControllerResult, Draft
-from ottla.kraft.metadata.effective_config import check, check_together
+from ottla.kraft.metadata.effective_config import check, check_together, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
 from ottla.kraft.metadata.group_config import GROUP_KEYS, SHARE_GROUP_KEYS, check_group
-from ottla.kraft.metadata.kafka_settings import is_ignored
+from ottla.kraft.metadata.kafka_settings import is_ignored, is_ignored_for_topics
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.kraft.metadata.records import (
     CLUSTER,
@@ -30,8 +30,20 @@ _ELECTION_KEYS = frozenset([*SAFETY_KEYS, *(TOPIC_SYNONYMS[key] for key in SAFET
 
 
 def normalised(resource: ConfigResource, values: Mapping[str, str]) -> dict[str, str]:
-    """Return values as they are stored. Raises InvalidConfigError naming the key, the value and what is allowed."""
-    return {key: as_text(check(resource, key, value).parse(value)) for key, value in values.items()}
+    """Return the values of a topic or broker as they are stored.
+
+    Ignored settings of Kafka are left out, and a size above the maximum becomes the maximum, so that earlier releases
+    can read the result. Raises InvalidConfigError naming the key, the value and what is allowed.
+    """
+    return {
+        key: as_text(check(resource, key, value).parse(value))
+        for key, value in values.items()
+        if not _is_ignored(resource, key, value)
+    }
+
+
+def _is_ignored(resource: ConfigResource, key: str, value: str) -> bool:
+    return is_ignored_for_topics(key, value) if resource.type == ResourceType.TOPIC else is_ignored(key, value)
 
 
 def alter_configs(draft: Draft, request: AlterConfigs) -> ControllerResult:
@@ -49,29 +61,37 @@ def alter_configs(draft: Draft, request: AlterConfigs) -> ControllerResult:
 
 def accepted_without_effect(request: ControllerRequest, reply: Reply) -> set[str]:
     """Return the keys of Kafka without meaning here that a request has set."""
-    keys: set[str] = set()
-    if isinstance(request, CreateTopics) and isinstance(reply, TopicsCreated):
+    return {
+        key
+        for resource, key, value in _accepted_values(request, reply)
+        if key in KAFKA_TOPIC_KEYS or _is_ignored(resource, key, value)
+    }
+
+
+def lowered_values(request: ControllerRequest, reply: Reply) -> dict[ConfigResource, str]:
+    """Return a sentence for each resource on which a request has set a value above the maximum."""
+    return {
+        resource: lowering
+        for resource, key, value in _accepted_values(request, reply)
+        if (definition := TOPIC_KEYS.get(key) or BROKER_KEYS.get(key)) and (lowering := definition.lowering(value))
+    }
+
+
+def _accepted_values(request: ControllerRequest, reply: Reply) -> Iterator[tuple[ConfigResource, str, str]]:
+    """Yield the resource, key and value of each setting of a topic or broker that a request has set."""
+    if isinstance(request, CreateTopics) and isinstance(reply, TopicsCreated) and not request.validate_only:
         for topic, created in zip(request.topics, reply.topics, strict=True):
             if created.refusal is None:
-                keys |= topic.configs.keys() & KAFKA_TOPIC_KEYS
-    elif isinstance(request, AlterConfigs) and isinstance(reply, ConfigsAltered):
+                yield from ((topic_resource(topic.name), key, value) for key, value in topic.configs.items())
+    elif isinstance(request, AlterConfigs) and isinstance(reply, ConfigsAltered) and not request.validate_only:
         for change, altered in zip(request.changes, reply.changes, strict=True):
-            if altered.refusal is None and change.resource.type == ResourceType.BROKER:
-                keys |= change.set.keys() - BROKER_KEYS.keys()
-            elif altered.refusal is None:
-                keys |= change.set.keys() & KAFKA_TOPIC_KEYS
-    return keys
+            if altered.refusal is None and change.resource.type in (ResourceType.TOPIC, ResourceType.BROKER):
+                yield from ((change.resource, key, value) for key, value in change.set.items())
 
 
 def _alter(draft: Draft, change: ConfigChange) -> None:
     resource = change.resource
     _check_resource(draft, resource)
-    if resource.type == ResourceType.BROKER:
-        change = structs.replace(
-            change,
-            set={key: value for key, value in change.set.items() if not is_ignored(key, value)},
-            unset=tuple(key for key in change.unset if not is_ignored(key, "")),
-        )
     if not BACKUP_KEYS.isdisjoint(change.set):
         draft.require_level(OBJECT_STORAGE_LEVEL, "backups")
     if resource.type == ResourceType.GROUP and not change.set.keys().isdisjoint(SHARE_GROUP_KEYS):
@@ -95,7 +115,8 @@ def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[
     resource = change.resource
     if resource.type in (ResourceType.TOPIC, ResourceType.BROKER):
         for key in change.unset:
-            check(resource, key, None)
+            if not _is_ignored(resource, key, ""):
+                check(resource, key, None)
         parsed = normalised(resource, change.set)
         after = {key: value for key, value in old.items() if key not in change.unset} | parsed
         config_layers = draft.config_layers()

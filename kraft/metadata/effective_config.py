@@ -23,7 +23,7 @@ from ottla.kraft.metadata.config_definitions import (
 from ottla.kraft.metadata.config_engine import INT64_MAX, Definition, as_text, lookup
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, refusal_reason
+from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, REFUSED_FOR_TOPICS, refusal_reason
 from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, ConfigResource, ResourceType
 from ottla.kraft.metadata.remote_config import TIERED_KEY, URL_KEY
 from ottla.kraft.metadata.remote_log import stays_local
@@ -199,6 +199,8 @@ def describe_broker(layers: ConfigLayers) -> list[EffectiveValue]:
 def check(resource: ConfigResource, key: str, value: str | None) -> Definition:
     """Check that `key=value` (None: remove) may be set on a resource. Raises InvalidConfigError."""
     if resource.type == ResourceType.TOPIC:
+        if reason := refusal_reason(key, REFUSED_FOR_TOPICS):
+            raise InvalidConfigError(f"{key}={value!r} is not supported: {reason}")
         definition = _topic_definition(key)
         if value is not None and resource.name in REQUIRED_SETTINGS:
             check_sufficient(resource.name, key, as_text(definition.parse(value)))

@@ -1,10 +1,12 @@
-"""The broker settings of Apache Kafka (2.8 to 4.3) that Ottla does not have: each one is ignored or refused.
+"""The settings of Apache Kafka that Ottla does not have: each one is ignored or refused.
 
+The lists cover the broker settings of Kafka 2.8 to 4.3, and the topic settings of 4.4.
 A `*` in a key stands for any text. A key that holds a secret is always refused, so that it never reaches a log.
 """
 
 import fnmatch
 import re
+from collections.abc import Iterable
 from functools import cache
 from types import MappingProxyType
 from typing import NamedTuple
@@ -91,6 +93,10 @@ class RefusedKeys(NamedTuple):
     harmless: tuple[str, ...] = ()
     """The values that ask for what Ottla does anyway, besides the empty one."""
 
+    def is_harmless(self, value: str) -> bool:
+        """Whether a value is accepted."""
+        return value.replace(" ", "").lower() in ("", *map(str.lower, self.harmless))
+
 
 REFUSED = (
     RefusedKeys("zookeeper.*", "Ottla has no ZooKeeper: set `node.id` and `controller.quorum.voters`"),
@@ -169,6 +175,19 @@ REFUSED = (
     RefusedKeys("errors.deadletterqueue.*", NO_DEAD_LETTERS, ("false", "dlq.")),
 )
 
+_NO_UPLOAD_DELAY = "uploads cannot be delayed for one topic: remove this key, and see `backup.interval.ms`"
+REFUSED_FOR_TOPICS = (
+    RefusedKeys("errors.deadletterqueue.group.enable", NO_DEAD_LETTERS, ("false",)),
+    RefusedKeys(
+        "max.decompressed.message.bytes",
+        "a topic cannot limit the size of a decompressed record: remove this key, and set `max.message.bytes`",
+        ("2147483639",),
+    ),
+    RefusedKeys("remote.copy.lag.bytes", _NO_UPLOAD_DELAY, ("-1",)),
+    RefusedKeys("remote.copy.lag.ms", _NO_UPLOAD_DELAY, ("0",)),
+)
+"""Their harmless values are Kafka's defaults. They are not stored, because earlier releases do not know the keys."""
+
 _IGNORED_KEYS = " ".join(IGNORED.values())
 KAFKA_ONLY_KEYS = frozenset(
     key for keys in (_IGNORED_KEYS, *(refused.keys for refused in REFUSED)) for key in keys.split() if "*" not in key
@@ -177,20 +196,26 @@ KAFKA_ONLY_KEYS = frozenset(
 
 
 def is_ignored(key: str, value: str) -> bool:
-    """Whether `key=value` is a setting of Kafka that Ottla accepts without effect."""
-    if refused := _refused(key):
-        return value.replace(" ", "").lower() in ("", *map(str.lower, refused.harmless))
+    """Whether `key=value` is a broker setting of Kafka that Ottla accepts without effect."""
+    if refused := _refused(key, REFUSED):
+        return refused.is_harmless(value)
     return _is_among(key, _IGNORED_KEYS)
 
 
-def refusal_reason(key: str) -> str | None:
+def is_ignored_for_topics(key: str, value: str) -> bool:
+    """Whether `key=value` is a topic setting of Kafka that Ottla accepts and does not store."""
+    refused = _refused(key, REFUSED_FOR_TOPICS)
+    return refused is not None and refused.is_harmless(value)
+
+
+def refusal_reason(key: str, among: Iterable[RefusedKeys] = REFUSED) -> str | None:
     """Return why Ottla refuses this key of Kafka, or None if it is no such key."""
-    refused = _refused(key)
+    refused = _refused(key, among)
     return refused.reason if refused else None
 
 
-def _refused(key: str) -> RefusedKeys | None:
-    return next((refused for refused in REFUSED if _is_among(key, refused.keys)), None)
+def _refused(key: str, among: Iterable[RefusedKeys]) -> RefusedKeys | None:
+    return next((refused for refused in among if _is_among(key, refused.keys)), None)
 
 
 def _is_among(key: str, keys: str) -> bool:

@@ -30,7 +30,7 @@ from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.records.buffer import Buffer
 from ottla.storage.errors import BatchTooLargeError
-from ottla.storage.log_config import MAX_MESSAGE_BYTES
+from ottla.storage.log_config import ABOVE_MAXIMUM_REMEDY, MAX_MESSAGE_BYTES
 
 
 class Published(NamedTuple):
@@ -88,10 +88,10 @@ class PublishService:
         await self._metadata_view.catch_up()
         if len(batch) > (limit := self._max_message_bytes(topic)):
             size = len(batch)
-            remedy = "send fewer at a time"
+            remedy = ABOVE_MAXIMUM_REMEDY
             if size <= MAX_MESSAGE_BYTES:
                 command = f"ottla topics alter {topic} --config max.message.bytes={size}"
-                remedy += f", or raise it with `{command}`"
+                remedy = f"send fewer at a time, or raise it with `{command}`"
             raise BatchTooLargeError(
                 f"the records for one partition of {topic} take {size} bytes, and its max.message.bytes is {limit}: "
                 f"{remedy}"

@@ -1,13 +1,15 @@
 """A record that a topic accepts also fits its consumers and dead letters."""
 
+import random
 import time
 from typing import Any
 
 import grpc
 import pytest
+from confluent_kafka import Producer
 
 import ottla
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode
 from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
 from ottla.storage.log_config import MAX_BATCH_BYTES, MAX_MESSAGE_BYTES
@@ -15,6 +17,7 @@ from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc as rpc
 from tests.integration.messaging.grpc_consumer import Stream
+from tests.support.timeouts import LIMIT_S
 
 OVERHEAD_BYTES = 200
 """The overhead of a batch with one record."""
@@ -57,8 +60,16 @@ def test_the_largest_record_is_delivered_and_can_be_given_up(ottla_cluster: Clus
         stream.cancel()
 
 
-def test_a_limit_that_leaves_no_room_for_copies_is_refused(ottla_cluster: Cluster) -> None:
-    topic = ottla_cluster.topic(partitions=1)
-    with ottla.sync.Admin(ottla_cluster.grpc) as admin, pytest.raises(OttlaError) as error:
-        admin.alter_topic_configs(topic, set_={"max.message.bytes": str(MAX_MESSAGE_BYTES + 1)})
-    assert str(MAX_MESSAGE_BYTES) in str(error.value)
+def test_a_limit_above_the_maximum_is_lowered_and_a_longer_batch_is_refused(ottla_cluster: Cluster) -> None:
+    topic = ottla_cluster.topic(partitions=1, configs={"max.message.bytes": 2 * MAX_MESSAGE_BYTES})
+    value = random.Random(0).randbytes(MAX_MESSAGE_BYTES + 1)
+    explanation = f"no topic accepts more than {MAX_MESSAGE_BYTES} bytes"
+    with grpc.insecure_channel(ottla_cluster.grpc.split(",")[0]) as channel:
+        listener: Any = rpc.MessagingServiceStub(channel)
+        with pytest.raises(grpc.RpcError, match=explanation):
+            listener.Publish(pb.PublishRequest(topic=topic, records=[log_pb2.Record(value=value)]))
+    errors = []
+    producer = Producer(ottla_cluster.librdkafka | {"message.max.bytes": 2 * MAX_MESSAGE_BYTES})
+    producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error.code()))
+    producer.flush(LIMIT_S)
+    assert errors == [ErrorCode.MESSAGE_TOO_LARGE]

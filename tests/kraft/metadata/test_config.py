@@ -33,48 +33,14 @@ from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.group_config import HEARTBEAT, SESSION, describe_group
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import CLUSTER
+from tests.kraft.metadata.kafka_defaults import TOPIC_DEFAULTS
 
 TOPIC = topic_resource("orders")
 
 
 def test_defaults_are_kafkas() -> None:
-    """kafka.apache.org/documentation/#topicconfigs, release 4.3."""
     kafkas = TOPIC_KEYS.keys() - {"flush.policy", "records.check.enable"}
-    assert {key: as_text(TOPIC_KEYS[key].default) for key in kafkas} == {
-        "cleanup.policy": "delete",
-        "compression.gzip.level": "-1",
-        "compression.lz4.level": "9",
-        "compression.type": "producer",
-        "compression.zstd.level": "3",
-        "file.delete.delay.ms": "60000",
-        "flush.messages": "9223372036854775807",
-        "flush.ms": "9223372036854775807",
-        "local.retention.bytes": "-2",
-        "local.retention.ms": "-2",
-        "preallocate": "false",
-        "remote.log.copy.disable": "false",
-        "remote.log.delete.on.disable": "false",
-        "remote.storage.enable": "false",
-        "segment.jitter.ms": "0",
-        "delete.retention.ms": "86400000",
-        "follower.replication.throttled.replicas": "",
-        "index.interval.bytes": "4096",
-        "leader.replication.throttled.replicas": "",
-        "max.compaction.lag.ms": "9223372036854775807",
-        "max.message.bytes": "1048588",
-        "message.timestamp.after.max.ms": "3600000",
-        "message.timestamp.before.max.ms": "9223372036854775807",
-        "message.timestamp.type": "CreateTime",
-        "min.cleanable.dirty.ratio": "0.5",
-        "min.compaction.lag.ms": "0",
-        "min.insync.replicas": "1",
-        "retention.bytes": "-1",
-        "retention.ms": "604800000",
-        "segment.bytes": "1073741824",
-        "segment.index.bytes": "10485760",
-        "segment.ms": "604800000",
-        "unclean.leader.election.enable": "false",
-    }
+    assert {key: as_text(TOPIC_KEYS[key].default) for key in kafkas} == {key: TOPIC_DEFAULTS[key] for key in kafkas}
 
 
 def test_records_are_fsynced_by_default() -> None:
@@ -107,7 +73,7 @@ def test_every_key_is_documented_and_accepts_its_own_default(definition: Definit
         ("unclean.leader.election.enable", "yes", "must be true or false"),
         ("cleanup.policy", "keep", "must be one of delete or compact or compact,delete or"),
         ("flush.policy", "never", "must be one of sync, os"),
-        ("max.message.bytes", "104857600", "must be a whole number from 62 to 16777216"),
+        ("max.message.bytes", "61", "must be a whole number from 62 to 16777216"),
     ],
 )
 def test_the_error_for_an_invalid_value_names_the_allowed_ones(key: str, value: str, message: str) -> None:

@@ -4,10 +4,12 @@ import pytest
 
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import replies
-from ottla.kraft.metadata.configs import accepted_without_effect
+from ottla.kraft.metadata.config_definitions import TOPIC_KEYS
+from ottla.kraft.metadata.configs import accepted_without_effect, lowered_values, normalised
 from ottla.kraft.metadata.effective_config import broker_resource, topic_resource
 from ottla.kraft.metadata.records import CLUSTER, ConfigResource
-from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
+from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, CreateTopics, NewTopic
+from tests.kraft.metadata.kafka_defaults import TOPIC_DEFAULTS
 from tests.kraft.metadata.lab import Lab
 
 TOPIC = topic_resource("t")
@@ -46,6 +48,37 @@ def test_settings_of_kafka_without_meaning_are_accepted_and_reported() -> None:
     assert "num.io.threads" not in lab.image.cluster_config
 
 
+def test_kafkas_defaults_are_accepted_and_only_known_keys_are_stored() -> None:
+    lab = lab_with_topic()
+    stored = {key: value for key, value in TOPIC_DEFAULTS.items() if key in TOPIC_KEYS}
+    assert normalised(TOPIC, TOPIC_DEFAULTS) == stored != TOPIC_DEFAULTS
+    assert lab.configure(TOPIC, TOPIC_DEFAULTS).refusal is None
+    request = CreateTopics(topics=(NewTopic(name="new", configs=TOPIC_DEFAULTS),))
+    ignored = accepted_without_effect(request, lab.call(request, replies.TopicsCreated))
+    assert ignored >= TOPIC_DEFAULTS.keys() - stored.keys()
+    assert lab.image.config(TOPIC) == lab.image.config(topic_resource("new")) == stored
+    assert lab.configure(TOPIC, unset=tuple(TOPIC_DEFAULTS)).refusal is None
+    assert TOPIC not in lab.image.configs
+
+
+@pytest.mark.parametrize(
+    ("resource", "key"),
+    [(TOPIC, "max.message.bytes"), (CLUSTER, "message.max.bytes"), (broker_resource(1), "message.max.bytes")],
+)
+@pytest.mark.parametrize(("value", "is_lowered"), [("16777216", False), ("16777217", True), (" +2147483647", True)])
+def test_a_size_above_the_maximum_is_stored_as_the_maximum_and_reported(
+    resource: ConfigResource, key: str, value: str, is_lowered: bool
+) -> None:
+    lab = lab_with_topic()
+    changes = (ConfigChange(resource=resource, set={key: value}),)
+    for validate_only in (True, False):
+        request = AlterConfigs(changes=changes, validate_only=validate_only)
+        warnings = lowered_values(request, lab.call(request, replies.ConfigsAltered))
+        warning = f"{key}={int(value)} is above the maximum, so 16777216 applies"
+        assert warnings == ({resource: warning} if is_lowered and not validate_only else {})
+    assert lab.image.config(resource)[key] == "16777216"
+
+
 def test_an_unchanged_value_writes_no_record() -> None:
     lab = lab_with_topic()
     lab.configure(TOPIC, {"retention.ms": "7"})
@@ -61,6 +94,12 @@ def test_an_unchanged_value_writes_no_record() -> None:
         (TOPIC, {}, ("retension.ms",), ErrorCode.INVALID_CONFIG, "did you mean"),
         (TOPIC, {"retention.ms": "x"}, (), ErrorCode.INVALID_CONFIG, "whole number"),
         (TOPIC, {"retention.ms": "1"}, ("retention.ms",), ErrorCode.INVALID_CONFIG, "in one"),
+        (TOPIC, {"segment.bytes": "2147483648"}, (), ErrorCode.INVALID_CONFIG, "to 2147483647"),
+        (TOPIC, {"errors.deadletterqueue.group.enable": "true"}, (), ErrorCode.INVALID_CONFIG, "no dead-letter queue"),
+        (TOPIC, {"max.decompressed.message.bytes": "1000"}, (), ErrorCode.INVALID_CONFIG, "='1000' is not supported"),
+        (TOPIC, {"remote.copy.lag.ms": "60000"}, (), ErrorCode.INVALID_CONFIG, "backup.interval.ms"),
+        (TOPIC, {"remote.copy.lag.bytes": "1000"}, (), ErrorCode.INVALID_CONFIG, "backup.interval.ms"),
+        (TOPIC, {"num.io.threads": "4"}, (), ErrorCode.INVALID_CONFIG, "unknown topic"),
         (topic_resource("u"), {}, (), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "'u'"),
         (broker_resource(1), {"num.partitions": "2"}, (), ErrorCode.INVALID_CONFIG, "whole cluster"),
         (ConfigResource(CLUSTER.type, "b1"), {}, (), ErrorCode.INVALID_REQUEST, "node id"),
