@@ -20,7 +20,7 @@ TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
 MYPY_FOR = $(BIN)/mypy --no-warn-unreachable --platform
 # What runs on Windows.
 CLIENTS = __main__ app bench certificates cli client common.child_process common.fsync common.stop_signals database \
-	dead_letters django object_store payloads retries sync testing
+	dead_letters django object_store payloads retries sync testing topic_files
 # Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
 LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)
 

@@ -77,8 +77,6 @@ def _with_object_store(log: LogConfig, layers: ConfigLayers) -> LogConfig:
 def log_config(layers: ConfigLayers) -> LogConfig:
     """Build the log configuration of one replica from the metadata log and this node's configuration file."""
     config = topic_config(layers)
-    # An fsync of every record satisfies any limit on the records that wait for one.
-    limits_unflushed = min(config.flush_messages, config.flush_ms) < INT64_MAX
     return LogConfig(
         segment_bytes=config.segment_bytes,
         segment_ms=config.segment_ms,
@@ -98,5 +96,5 @@ def log_config(layers: ConfigLayers) -> LogConfig:
         message_timestamp_before_max_ms=config.message_timestamp_before_max_ms,
         records_check_enable=config.records_check_enable,
         producer_id_expiration_ms=broker_value(layers, "producer.id.expiration.ms"),
-        flush="sync" if limits_unflushed else config.flush_policy,
+        flush="sync" if config.fsyncs else "os",
     )

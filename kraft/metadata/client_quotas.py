@@ -84,19 +84,20 @@ def alter_client_quotas(draft: Draft, request: AlterClientQuotas) -> ControllerR
 
 
 def _alter(draft: Draft, alteration: QuotaAlteration) -> None:
-    _check_entity(alteration.entity)
+    check_entity(alteration.entity)
     keys = [key for key, _ in alteration.ops]
     if len(set(keys)) < len(keys):
         raise InvalidRequestError(f"a quota of {shown(alteration.entity)} is given twice in one request")
     for key, rate in alteration.ops:
-        _check_rate(alteration.entity, key, rate)
+        check_rate(alteration.entity, key, rate)
     old = draft.delta.quotas(alteration.entity)
     for key, rate in alteration.ops:
         if old.get(key) != rate:
             draft.emit(ClientQuota(entity=alteration.entity, key=key, rate=rate))
 
 
-def _check_entity(quota_entity: QuotaEntity) -> None:
+def check_entity(quota_entity: QuotaEntity) -> None:
+    """Raise InvalidRequestError if an entity cannot have quotas."""
     kinds = [part.kind for part in quota_entity]
     if kinds not in ([USER], [CLIENT_ID], [CLIENT_ID, USER], [IP]):
         raise InvalidRequestError(
@@ -110,7 +111,8 @@ def _check_entity(quota_entity: QuotaEntity) -> None:
         raise InvalidRequestError(f"{host!r} is not a valid ip: {advice}")
 
 
-def _check_rate(owner: QuotaEntity, key: str, rate: float | None) -> None:
+def check_rate(owner: QuotaEntity, key: str, rate: float | None) -> None:
+    """Raise InvalidRequestError if a valid entity cannot have this quota. None removes it."""
     known = IP_QUOTA_KEYS if owner[0].kind == IP else CLIENT_QUOTA_KEYS
     if key not in known:
         raise InvalidRequestError(f"unknown quota {key!r} for {shown(owner)}: supported are {', '.join(known)}")

@@ -202,6 +202,11 @@ class TopicConfig(RemoteTopicConfig, frozen=True, kw_only=True, rename=dotted):
         """Whether only the last record of each key is kept."""
         return "compact" in self.cleanup_policy
 
+    @property
+    def fsyncs(self) -> bool:
+        """Whether every record is fsynced. That satisfies any limit on the records that wait for an fsync."""
+        return self.flush_policy == "sync" or min(self.flush_messages, self.flush_ms) < INT64_MAX
+
 
 class BrokerConfig(ScrubConfig, frozen=True, kw_only=True, rename=dotted):
     """The settings of all brokers that can change while they run, besides the defaults of topics (TOPIC_SYNONYMS)."""

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import common, topic_files
 from ottla.common.platforms import require_node_support
 
 if TYPE_CHECKING:
@@ -74,11 +74,16 @@ def up(
     backup: Annotated[
         bool, typer.Option("--backup", help="Back the cluster up to DIR/backup, unless it has an object store.")
     ] = False,
+    topics: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Create the missing topics, ACLs and quotas of this file for `ottla apply`."),
+    ] = None,
     json: common.Json = False,
 ) -> None:
     """Start all nodes that are not running, and wait until they serve. Creates the cluster if there is none."""
     from ottla.local.cluster import LocalCluster
 
+    create_topics = topic_files.creator(topics) if topics else None
     if any(directory.glob("node*.toml")):
         cluster = common.guarded(lambda: LocalCluster(directory))
         if nodes is not None or base_port is not None or set_:
@@ -96,14 +101,16 @@ def up(
     with common.waiting(f"starting {len(cluster.nodes)} nodes"):
         common.run(cluster.up(common.guarded(cluster.start_stopped)))
         url = common.run(cluster.enable_backup()) if backup else ""
+        facts, lines = create_topics(cluster) if create_topics else ({}, [])
     common.report(
         json,
-        _cluster_json(cluster) | ({"backup": url} if backup else {}),
+        _cluster_json(cluster) | ({"backup": url} if backup else {}) | facts,
         f"{len(cluster.nodes)} nodes serve; --bootstrap {cluster.bootstrap}\n"
         f"Kafka clients: {','.join(node.kafka for node in cluster.nodes)}",
         *_http_lines(cluster),
         *([f"Backup: {url}"] if backup else []),
         *_logins(cluster),
+        *lines,
     )
 
 

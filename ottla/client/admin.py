@@ -90,26 +90,28 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
         reply = await self._ask(lambda stub, timeout: stub.DeleteTopics(request, timeout=timeout))
         raise_error(reply.topics[0])
 
-    async def create_partitions(self, topic: str, total_count: int) -> None:
+    async def create_partitions(self, topic: str, total_count: int, *, validate_only: bool = False) -> None:
         """Add partitions to a topic.
 
         Args:
             topic: The name of the topic.
             total_count: The number of partitions afterwards.
+            validate_only: Only check the request, and change nothing.
         """
-        request = pb.CreatePartitionsRequest(topic=topic, total_count=total_count)
+        request = pb.CreatePartitionsRequest(topic=topic, total_count=total_count, validate_only=validate_only)
         await self._ask(lambda stub, timeout: stub.CreatePartitions(request, timeout=timeout))
 
-    async def topics(self, names: Sequence[str] = ()) -> list[pb.Topic]:
+    async def topics(self, names: Sequence[str] = (), *, catch_up: bool = False) -> list[pb.Topic]:
         """Describe topics and their partitions.
 
         Args:
             names: The topics; by default all.
+            catch_up: Include the changes that other clients have just made through other nodes. It needs a controller.
 
         Raises:
             BrokerError: One of them does not exist.
         """
-        request = pb.GetMetadataRequest(topics=names)
+        request = pb.GetMetadataRequest(topics=names, catch_up=catch_up)
         reply = await self._ask(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
         for topic in reply.topics:
             raise_error(topic)
@@ -146,7 +148,12 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
         return list(reply.resources[0].entries)
 
     async def alter_configs(
-        self, resource: pb.ConfigResource, *, set_: Mapping[str, str] | None = None, unset: Sequence[str] = ()
+        self,
+        resource: pb.ConfigResource,
+        *,
+        set_: Mapping[str, str] | None = None,
+        unset: Sequence[str] = (),
+        validate_only: bool = False,
     ) -> None:
         """Set and unset settings of a topic, broker, group or client metrics subscription, atomically.
 
@@ -154,14 +161,20 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
             resource: The type and name of the resource.
             set_: The new values, by key.
             unset: The keys to remove, so that their defaults apply.
+            validate_only: Only check the request, and change nothing.
         """
         change = pb.ConfigChange(resource=resource, set=set_ or {}, unset=unset)
-        request = pb.AlterConfigsRequest(changes=[change])
+        request = pb.AlterConfigsRequest(changes=[change], validate_only=validate_only)
         reply = await self._ask(lambda stub, timeout: stub.AlterConfigs(request, timeout=timeout))
         raise_error(reply.resources[0])
 
     async def alter_topic_configs(
-        self, topic: str, *, set_: Mapping[str, str] | None = None, unset: Sequence[str] = ()
+        self,
+        topic: str,
+        *,
+        set_: Mapping[str, str] | None = None,
+        unset: Sequence[str] = (),
+        validate_only: bool = False,
     ) -> None:
         """Set and unset settings of a topic, atomically.
 
@@ -169,9 +182,10 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
             topic: The name of the topic.
             set_: The new values, by key.
             unset: The keys to remove, so that their defaults apply.
+            validate_only: Only check the request, and change nothing.
         """
         resource = pb.ConfigResource(type=pb.RESOURCE_TYPE_TOPIC, name=topic)
-        await self.alter_configs(resource, set_=set_, unset=unset)
+        await self.alter_configs(resource, set_=set_, unset=unset, validate_only=validate_only)
 
     async def config_resources(self, kind: pb.ResourceType.ValueType) -> list[str]:
         """Return the names of configurable resources: all topics and brokers, and the groups and subscriptions with

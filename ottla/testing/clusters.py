@@ -1,7 +1,9 @@
 """The clusters of a pytest session: a shared one, and separate ones for some tests."""
 
-from collections.abc import Iterator, Mapping
+import warnings
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
@@ -60,8 +62,9 @@ USED = pytest.StashKey[UsedCluster]()
 class Clusters:
     """Starts clusters on first use, and stops them at the end of the session."""
 
-    def __init__(self, usual: ClusterOptions, bootstrap: str) -> None:
+    def __init__(self, usual: ClusterOptions, bootstrap: str, topic_files: Sequence[Path] = ()) -> None:
         """All tests use the external cluster at `bootstrap`, or embedded nodes if it is ""."""
+        self._topic_files = topic_files
         self._usual = usual
         self._bootstrap = bootstrap
         self._shared: tuple[Embedded, Cluster] | None = None
@@ -81,12 +84,12 @@ class Clusters:
         if not fresh:
             if self._shared is None:
                 embedded = self.make(**options._asdict())
-                self._shared = embedded, _start_cluster(embedded, self._ending)
+                self._shared = embedded, self._start(embedded, self._ending)
             yield self._used(item, *self._shared)
             return
         with ExitStack() as ending:
             embedded = self.make(**options._asdict())
-            yield self._used(item, embedded, _start_cluster(embedded, ending))
+            yield self._used(item, embedded, self._start(embedded, ending))
 
     def make(self, *, nodes: int = 3, **settings: Any) -> "Embedded":
         """Create a cluster without starting it; see `ottla.Embedded`. Raises FaultUnavailableError."""
@@ -106,7 +109,7 @@ class Clusters:
 
     def _of_others(self, item: pytest.Item) -> Cluster:
         if self._outside is None:
-            self._outside = _start_cluster(ExternalCluster(self._bootstrap), self._ending)
+            self._outside = self._start(ExternalCluster(self._bootstrap), self._ending)
         _, own = _marked(item, ClusterOptions(len(self._outside.nodes), {}))
         if own:
             raise self._no_own()
@@ -119,14 +122,36 @@ class Clusters:
         named = cluster.named(item.name)
         return UsedCluster(named, Report(embedded.journal, named))
 
+    def _start(self, cluster: "Embedded | ExternalCluster", ending: ExitStack) -> Cluster:
+        """Start a cluster with its topics, until `ending`. Errors are shown without internal frames."""
+        try:
+            with ExitStack() as on_failure:
+                started = on_failure.enter_context(cluster)
+                for path in self._topic_files:
+                    _create_topics(started, path)
+                ending.enter_context(on_failure.pop_all())
+                return started
+        except OttlaError as error:
+            reason = f"no cluster: {error}"
+        pytest.fail(reason, pytrace=False)
 
-def _start_cluster(cluster: "Embedded | ExternalCluster", ending: ExitStack) -> Cluster:
-    """Start a cluster until `ending`. Errors are shown without internal frames."""
-    try:
-        return ending.enter_context(cluster)
-    except OttlaError as error:
-        reason = f"no cluster: {error}"
-    pytest.fail(reason, pytrace=False)
+
+def _create_topics(cluster: Cluster, path: Path) -> None:
+    """Create what a cluster lacks of a topic file, and warn of other differences. Raises OttlaError."""
+    from ottla.client.blocking.background_loop import background
+    from ottla.client.channels import brokers
+    from ottla.topic_files.applying import create_missing, read_file
+    from ottla.topic_files.planning import NO_AUTHORIZER
+
+    if not cluster.grpc:
+        raise OttlaError(f"ottla_topics needs Ottla, but {cluster.kafka} is Kafka: run pytest with -o ottla_topics=")
+    file = read_file(path).with_max_replicas(len(cluster.nodes))
+    bootstrap = cluster.user("admin").config if cluster.is_secure else cluster.grpc
+    with brokers():
+        _, plan = background.run_blocking(create_missing(bootstrap, file))
+    # A cluster without security allows everything, which is what its tests have asked for.
+    if differences := [str(difference) for difference in plan.differences if difference.error != NO_AUTHORIZER]:
+        warnings.warn("\n".join([f"the cluster differs from {path}:", *differences]), stacklevel=1)
 
 
 def _marked(item: pytest.Item, usual: ClusterOptions) -> tuple[ClusterOptions, bool]:

@@ -33,6 +33,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("ottla_secure", "give the shared cluster TLS, users and rights", type="bool", default=False)
     parser.addini("ottla_bootstrap", "like --ottla-bootstrap", default="")
     parser.addini("ottla_settings", "settings of the nodes, one key=value per line", type="linelist", default=[])
+    parser.addini(
+        "ottla_topics", "a file for `ottla apply`; each cluster gets its topics, ACLs and quotas", type="paths"
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -51,7 +54,9 @@ def _external(config: pytest.Config) -> str:
 def _ottla_clusters(request: pytest.FixtureRequest) -> "Iterator[Clusters]":
     from ottla.testing.clusters import ClusterOptions, Clusters
 
-    clusters = Clusters(ClusterOptions.by(request.config), _external(request.config))
+    clusters = Clusters(
+        ClusterOptions.by(request.config), _external(request.config), request.config.getini("ottla_topics")
+    )
     yield clusters
     clusters.close()
 

@@ -80,6 +80,8 @@ class GrpcAdmin(GrpcBackups):
         """Return brokers and topics as this node sees them. An unknown topic is only reported as nonexistent if the
         controller does not know it either.
         """
+        if request.catch_up:
+            await self._change(requests.ReadIndex(), replies.Done, context)
         certain = await self._admin.refresh_topics(name for name in request.topics if name)
         try:
             image = self._admin.current_image()

@@ -32,6 +32,7 @@ from ottla.cli import (
     reset_offsets,
     server,
     stray_logs,
+    topic_files,
     topics,
     transactions,
     trim,
@@ -54,7 +55,7 @@ _HELP_GROUPS = {
     "Run nodes": ("local", "server", "health"),
     "Test failures and performance": ("chaos", "demo", "simulate", "bench"),
     "Write and run handlers": ("new", "run", "retries", "dead-letters"),
-    "Operate a cluster": ("offsets", "transactions", "quorum", "backup", "restore", "stray-logs"),
+    "Operate a cluster": ("apply", "export", "offsets", "transactions", "quorum", "backup", "restore", "stray-logs"),
     "Security": ("users", "acls", "certs"),
     "Commands of Kafka": tuple(kafka.TOOLS),
 }
@@ -146,6 +147,8 @@ cluster.quorum_app.command()(recover.recover)
 app.add_typer(cluster.quorum_app, name="quorum")
 app.add_typer(backup.app, name="backup")
 app.command()(restore)
+app.command()(topic_files.apply)
+app.command()(topic_files.export)
 app.add_typer(stray_logs.app, name="stray-logs")
 acls.app.command("recover")(recovery.recover_acls)
 users.app.command("recover")(recovery.recover_user)

@@ -1,8 +1,6 @@
 """The options with which `ottla acls` names ACLs, and how it prints them."""
 
-import re
 from collections.abc import Iterator, Sequence
-from ipaddress import ip_address
 from typing import Annotated, NamedTuple
 
 import typer
@@ -45,7 +43,6 @@ HandlerRole = Annotated[
     ),
 ]
 
-TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 _CONFIGS = ("describe-configs", "alter-configs")
 OPERATIONS = {
     "topic": ("read", "write", "create", "delete", "alter", "describe", *_CONFIGS),
@@ -141,14 +138,8 @@ def why_never_matching(acls: Sequence[pb.Acl]) -> str:
     Nodes accept such ACLs, as Kafka does. A denial among them would protect nothing.
     """
     for acl in acls:
-        kind, _, name = acl.principal.partition(":")
-        if kind != "User" or not name:
-            return f"the principal {acl.principal!r} never matches: write User:{name or 'NAME'}"
-        if acl.host != "*" and not _is_client_address(acl.host):
-            return f"the host {acl.host!r} never matches: use * or single IP addresses, such as 10.0.0.7 or 2001:db8::7"
-        is_wildcard = acl.resource_name == "*" and acl.pattern_type == pb.ACL_PATTERN_TYPE_LITERAL
-        if acl.resource_type == acl_roles.TOPIC and not is_wildcard and not TOPIC_NAME.fullmatch(acl.resource_name):
-            return f"no topic can match {acl.resource_name!r}: use a name, a prefix without *, or the literal name *"
+        if reason := acl_roles.why_never_matching(acl):
+            return reason
     # Each operation is combined with each resource, so one resource that has it is enough.
     pairs = [(facts["resource"], facts["operation"]) for facts in map(acl_facts, acls)]
     usable = {operation for resource, operation in pairs if operation in OPERATIONS.get(resource, [operation])}
@@ -156,20 +147,6 @@ def why_never_matching(acls: Sequence[pb.Acl]) -> str:
         if operation not in ("all", *usable):
             return f"a {resource} has no operation {operation}: use {', '.join(OPERATIONS[resource])} or all"
     return ""
-
-
-def _is_client_address(host: str) -> bool:
-    """Return whether a host is an IP address as Python or Java writes it. ACLs compare the text."""
-    try:
-        address = ip_address(host)
-    except ValueError:
-        return False
-    if address.is_unspecified or "%" in host:
-        return False
-    return address.version == 4 or host in (
-        address.compressed,
-        ":".join(f"{int(part, 16):x}" for part in address.exploded.split(":")),
-    )
 
 
 def acl_facts(acl: pb.Acl) -> dict[str, str]:

@@ -1,6 +1,8 @@
 """The ACLs that producers, consumers and handlers need, for `Admin.create_acls`."""
 
+import re
 from collections.abc import Iterable, Sequence
+from ipaddress import ip_address
 
 from ottla.retries import topic_names
 from ottla.v1 import admin_pb2 as pb
@@ -11,6 +13,7 @@ PRODUCING, CONSUMING = ("write", "describe", "create"), ("read", "describe")
 """The operations on topics of Kafka's roles `--producer` and `--consumer`."""
 OWN_LOG = ("read", "write", "create", "delete", "alter")
 """Handlers create their retry logs and schedules, add partitions to them, and delete their finished records."""
+_TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 
 def allowing_acls(
@@ -87,3 +90,30 @@ def handler_acls(
         acls += allowing_acls(principal, OWN_LOG, TOPIC, schedule)
         acls += allowing_acls(principal, OWN_LOG, TOPIC, topic_names.retry_log(group, schedule))
     return acls
+
+
+def why_never_matching(acl: pb.Acl) -> str:
+    """Return why no request can match an ACL's principal, host or name, and what to write instead; "" if one can."""
+    kind, _, name = acl.principal.partition(":")
+    if kind != "User" or not name:
+        return f"the principal {acl.principal!r} never matches: write User:{name or 'NAME'}"
+    if acl.host != "*" and not _is_client_address(acl.host):
+        return f"the host {acl.host!r} never matches: use * or single IP addresses, such as 10.0.0.7 or 2001:db8::7"
+    is_wildcard = acl.resource_name == "*" and acl.pattern_type == pb.ACL_PATTERN_TYPE_LITERAL
+    if acl.resource_type == TOPIC and not is_wildcard and not _TOPIC_NAME.fullmatch(acl.resource_name):
+        return f"no topic can match {acl.resource_name!r}: use a name, a prefix without *, or the literal name *"
+    return ""
+
+
+def _is_client_address(host: str) -> bool:
+    """Return whether a host is an IP address as Python or Java writes it. ACLs compare the text."""
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return False
+    if address.is_unspecified or "%" in host:
+        return False
+    return address.version == 4 or host in (
+        address.compressed,
+        ":".join(f"{int(part, 16):x}" for part in address.exploded.split(":")),
+    )

@@ -29,6 +29,7 @@ class Recommended(NamedTuple):
 UNREGISTER = "tests/ottla/cli/test_unregister.py"
 OPERATIONS = "tests/ottla/cli/test_operations.py::test_every_command_does_what_the_page_says"
 TRANSACTIONS = "tests/ottla/cli/test_transactions.py::test_every_command_does_what_the_page_says"
+TOPIC_FILES = "tests/ottla/cli/test_topic_files.py::test_the_commands_of_the_page_work"
 REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_next_command"
 
 STATES = "tests/ottla/cli/test_recommended_states.py"
@@ -108,6 +109,12 @@ COMMANDS = {
         "ottla topics reassign --move-off 102 --move-off 103 --wait",
         "tests/integration/test_host_nodes.py::test_a_node_grows_and_shrinks_as_the_page_says",
     ),
+    "ottla topics reassign {} --replication-factor {} --wait": Recommended(
+        "ottla topics reassign orders --replication-factor 2 --wait", TOPIC_FILES
+    ),
+    "ottla users create NAME": Recommended("ottla users create shop"),
+    "ottla apply FILE": Recommended("ottla apply topics.toml", TOPIC_FILES),
+    "ottla apply {}": Recommended("ottla apply topics.toml", TOPIC_FILES),
     "ottla topics reassignments": Recommended("ottla topics reassignments"),
     # Groups, their retries and their dead letters.
     "ottla groups describe {}": Recommended("ottla groups describe billing"),
@@ -148,6 +155,8 @@ COMMANDS = {
 }
 
 MENTIONED = {
+    "ottla acls remove",
+    "ottla apply",
     "ottla chaos run",
     "ottla cluster raise-level",
     "ottla simulate",

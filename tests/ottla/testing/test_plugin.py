@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.support.security_page import blocks
+
 PASSING = """
 import asyncio, aiokafka, confluent_kafka, ottla, pytest
 
@@ -303,3 +305,29 @@ def test_unittest_has_a_case_of_its_own(pytester: pytest.Pytester) -> None:
     )
     result = pytester.runpython(pytester.path / f"{pytester._name}.py")
     assert result.ret == 0, result.stderr.str()
+
+
+@pytest.mark.level("nightly")
+def test_every_cluster_gets_the_topics_of_the_file(pytester: pytest.Pytester) -> None:
+    page = "docs/guides/topic-files.md"
+    pytester.makeini(blocks(page, "In a local cluster, and in tests", "ini")[0])
+    tables = blocks(page, "Write the file", "toml") + blocks(page, "Add ACLs and quotas", "toml")
+    pytester.makefile(".toml", topics="\n".join(tables))
+    pytester.makepyfile(
+        """
+        import pytest
+
+        def test_shared(ottla_admin):
+            assert len(ottla_admin.topics(["orders"])[0].partitions) == 6
+
+        @pytest.mark.ottla(nodes=1, secure=True)
+        def test_small_and_secure(ottla_admin):
+            assert len(ottla_admin.topics(["orders"])[0].partitions[0].replicas) == 1
+            assert len(ottla_admin.acls()) == 2
+        """
+    )
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=2)
+    assert "differs" not in result.stdout.str()
+    pytester.makefile(".toml", topics='[[topics]]\nname = "a"\npartitions = 0')
+    pytester.runpytest_subprocess("-k", "small").stdout.fnmatch_lines(["*topics.toml:3: partitions=0*"])

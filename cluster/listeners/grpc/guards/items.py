@@ -128,7 +128,7 @@ async def _get_metadata(access: RequestAccess, request: admin_pb2.GetMetadataReq
     names = filter(None, dict.fromkeys(request.topics))
     allowed, denied = await access.split_items(names, lambda name: (TOPIC, name))
     if denied:
-        request = admin_pb2.GetMetadataRequest(topics=["", *allowed])
+        request = admin_pb2.GetMetadataRequest(topics=["", *allowed], catch_up=request.catch_up)
     response: admin_pb2.GetMetadataResponse = await handler(request)
     if not request.topics:
         _retain_items(response.topics, await access.visible_items(response.topics, lambda topic: (TOPIC, topic.name)))

@@ -1,0 +1,185 @@
+"""Compares a topic file with a cluster, and decides which differences need a confirmation. Pure.
+
+A difference is something that the file names and the cluster lacks, or has with another value. So no plan deletes
+anything, and a cluster that matches the file has an empty plan.
+
+The order of a plan is DENYs, ALLOWs, quotas, topics. Wherever applying it is interrupted, nobody has more rights than
+before or afterwards, and no topic exists without its ACLs.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from ottla.kraft.metadata import client_quotas
+from ottla.kraft.metadata.acls import (
+    CLUSTER_NAME,
+    EVERY_USER,
+    Acl,
+    PatternType,
+    Permission,
+    ResourceKind,
+    ResourcePattern,
+)
+from ottla.kraft.metadata.config_definitions import TopicConfig
+from ottla.kraft.metadata.effective_config import ConfigLayers, topic_config
+from ottla.topic_files.formatting import plain_rate
+from ottla.topic_files.model import MIN_ISR, PARTITIONS, REPLICAS, ClusterSnapshot, DescribedTopic, Subject, TopicFile
+
+NO_AUTHORIZER = "the cluster has no authorizer, so it takes no ACLs: set authorizer.class.name=standard on its nodes"
+_DELETES = "can delete records"
+_WEAKENS = "acknowledged records can be lost more easily"
+
+
+class Difference(NamedTuple):
+    """One thing in which a cluster differs from a file."""
+
+    subject: Subject
+    key: str = ""
+    """The key that differs; "" if the whole topic or ACL is missing."""
+    old: str | None = None
+    """The value in the cluster; None if it is missing."""
+    new: str = ""
+    """The value in the file; all values of a missing topic."""
+    risk: str = ""
+    """Why the change needs a confirmation."""
+    error: str = ""
+    """Why the change is impossible, with the remedy."""
+
+    def __str__(self) -> str:
+        """Describe it, such as `~ topic orders: partitions 3 -> 6`."""
+        if isinstance(self.subject, Acl):
+            return f"+ ACL {self.subject}"
+        subject = self.subject
+        name = f"topic {subject}" if isinstance(subject, str) else f"quota of {client_quotas.shown(subject)}"
+        if self.old is not None:
+            old, new = (value or '""' for value in (self.old, self.new))
+            return f"~ {name}: {self.key} {old} -> {new}"
+        values = f"{self.key}={self.new}" if self.key else self.new
+        return f"+ {name}: {values}" if values else f"+ {name}"
+
+
+class Plan(NamedTuple):
+    """How a cluster differs from a file."""
+
+    differences: Sequence[Difference]
+    other_acls: Sequence[Acl]
+    """The cluster's ACLs that the file lacks. They stay."""
+    notes: Sequence[str] = ()
+
+
+def plan(file: TopicFile, cluster: ClusterSnapshot) -> Plan:
+    """Return the differences, in the order in which they are applied."""
+    existing = {fields.to_acl() for fields in cluster.acls or ()}
+    patterns = {acl.pattern for acl in existing}
+    error = NO_AUTHORIZER if cluster.acls is None else ""
+    missing = sorted(set(file.acls) - existing, key=lambda acl: (acl.entry.permission is Permission.ALLOW, acl))
+    differences = [Difference(acl, risk=_acl_risk(acl, patterns, cluster), error=error) for acl in missing]
+    for entity, rates in file.quotas.items():
+        for key, rate in rates.items():
+            if (old := cluster.quotas.get(entity, {}).get(key)) != rate:
+                old_text = None if old is None else str(plain_rate(old))
+                differences.append(Difference(entity, key, old_text, str(plain_rate(rate))))
+    for name, values in file.topics.items():
+        if name in cluster.topics:
+            differences += _topic_differences(name, values, cluster.topics[name])
+        else:
+            differences.append(Difference(name, new=", ".join(f"{key}={value}" for key, value in values.items())))
+    return Plan(differences, sorted(existing - set(file.acls)), cluster.notes)
+
+
+def creations(differences: Sequence[Difference]) -> list[Difference]:
+    """Return the differences that only add something, and need no confirmation.
+
+    An ALLOW that overlaps a DENY which needs one is not among them: alone, it would allow more than the file does.
+    """
+    denials = [
+        difference.subject
+        for difference in differences
+        if isinstance(difference.subject, Acl) and difference.risk
+        if difference.subject.entry.permission is Permission.DENY
+    ]
+    return [
+        difference
+        for difference in differences
+        if difference.old is None and not difference.risk and not difference.error
+        if not any(_limits(denial, difference.subject) for denial in denials)
+    ]
+
+
+def _limits(denial: Acl, subject: Subject) -> bool:
+    """Return whether the subject is an ALLOW, and a DENY may apply to some of its requests."""
+    if not isinstance(subject, Acl) or subject.entry.permission is Permission.DENY:
+        return False
+    principals = {denial.entry.principal, subject.entry.principal}
+    return (
+        denial.pattern.kind is subject.pattern.kind
+        and (len(principals) == 1 or EVERY_USER in principals)
+        and (denial.pattern.applies_to(subject.pattern.name) or subject.pattern.applies_to(denial.pattern.name))
+    )
+
+
+def _acl_risk(acl: Acl, patterns: set[ResourcePattern], cluster: ClusterSnapshot) -> str:
+    """Return why an ACL can lock clients out of a resource that exists. `patterns` have ACLs already."""
+    kind = acl.pattern.kind
+    names = [CLUSTER_NAME] if kind is ResourceKind.CLUSTER else cluster.names.get(kind, ())
+    for name in sorted(filter(acl.pattern.applies_to, names)):
+        resource = "the cluster" if kind is ResourceKind.CLUSTER else f"{kind.name.lower()} {name!r}"
+        if acl.entry.permission is Permission.DENY:
+            return f"can lock clients out of {resource}"
+        if patterns.isdisjoint(_patterns_for(kind, name)):
+            return f"the first ACL of {resource}: allow.everyone.if.no.acl.found no longer applies to it"
+    return ""
+
+
+def _patterns_for(kind: ResourceKind, name: str) -> Iterator[ResourcePattern]:
+    yield from (ResourcePattern(kind, PatternType.LITERAL, literal) for literal in (name, "*"))
+    yield from (ResourcePattern(kind, PatternType.PREFIXED, name[: end + 1]) for end in range(len(name)))
+
+
+def _topic_differences(name: str, values: Mapping[str, str], topic: DescribedTopic) -> Iterator[Difference]:
+    old_values = topic.values
+    changed = {key: value for key, value in values.items() if old_values.get(key) != value}
+    if not changed:
+        return
+    old, new = (topic_config(ConfigLayers(topic=settings)) for settings in (old_values, old_values | changed))
+    for key, value in changed.items():
+        difference = Difference(name, key, old_values.get(key, ""), value)
+        if key == REPLICAS:
+            remedy = f"run `ottla topics reassign {name} --replication-factor {value} --wait`, or change the file"
+            yield difference._replace(
+                error=f"topic {name!r} has the replication factor {topic.replicas}, not {value}: {remedy}"
+            )
+        elif key == PARTITIONS and int(value) < topic.partitions:
+            remedy = f"write partitions = {topic.partitions}, or create a topic with another name"
+            yield difference._replace(error=f"the partitions of topic {name!r} cannot be reduced to {value}: {remedy}")
+        elif key == PARTITIONS:
+            yield difference._replace(risk="moves keys to other partitions")
+        else:
+            risk, applies = _RISKS.get(key, ("", lambda _old, _new: False))
+            yield difference._replace(risk=risk if applies(old, new) else "")
+
+
+def _limit(value: int) -> float:
+    return math.inf if value < 0 else value
+
+
+def _stops_fsync(old: TopicConfig, new: TopicConfig) -> bool:
+    return old.fsyncs and not new.fsyncs
+
+
+_RISKS: Mapping[str, tuple[str, Callable[[TopicConfig, TopicConfig], bool]]] = {
+    "cleanup.policy": (_DELETES, lambda old, new: (old.deletes, old.compacts) != (new.deletes, new.compacts)),
+    "retention.ms": (_DELETES, lambda old, new: _limit(new.retention_ms) < _limit(old.retention_ms)),
+    "retention.bytes": (_DELETES, lambda old, new: _limit(new.retention_bytes) < _limit(old.retention_bytes)),
+    "delete.retention.ms": (_DELETES, lambda old, new: new.delete_retention_ms < old.delete_retention_ms),
+    "min.compaction.lag.ms": (_DELETES, lambda old, new: new.min_compaction_lag_ms < old.min_compaction_lag_ms),
+    "max.compaction.lag.ms": (_DELETES, lambda old, new: new.max_compaction_lag_ms < old.max_compaction_lag_ms),
+    "remote.storage.enable": ("changes where the only copy of old records is", lambda _old, _new: True),
+    MIN_ISR: (_WEAKENS, lambda old, new: new.min_insync_replicas < old.min_insync_replicas),
+    "unclean.leader.election.enable": (_WEAKENS, lambda _old, new: new.unclean_leader_election_enable),
+    "flush.policy": (_WEAKENS, _stops_fsync),
+    "flush.messages": (_WEAKENS, _stops_fsync),
+    "flush.ms": (_WEAKENS, _stops_fsync),
+}
+"""For each setting: what a change can do, and whether the change from one configuration to another does it."""
