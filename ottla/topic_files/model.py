@@ -95,13 +95,13 @@ def acl_message(acl: Acl) -> pb.Acl:
     """Return an ACL for `Admin`."""
     pattern, entry = acl
     return pb.Acl(
-        resource_type=f"ACL_RESOURCE_TYPE_{pattern.kind.name}",
+        resource_type=pb.AclResourceType.ValueType(pattern.kind),
         resource_name=pattern.name,
-        pattern_type=f"ACL_PATTERN_TYPE_{pattern.pattern_type.name}",
+        pattern_type=pb.AclPatternType.ValueType(pattern.pattern_type),
         principal=entry.principal,
         host=entry.host,
-        operation=f"ACL_OPERATION_{entry.operation.name}",
-        permission=f"ACL_PERMISSION_{entry.permission.name}",
+        operation=pb.AclOperation.ValueType(entry.operation),
+        permission=pb.AclPermission.ValueType(entry.permission),
     )
 
 

@@ -25,7 +25,7 @@ REPLICAS_MAX = 2**15 - 1
 _SECTIONS = ("topics", "acls", "quotas")
 _HEADER = re.compile(r"\s*\[\[\s*[\"']?(\w+)[\"']?\s*\]\]")
 _KEY = re.compile(r"\s*([\w\"'.-][\w\"'. -]*)=")
-_TYPE_NAMES = {str: "text in quotes", list: 'a list, such as ["read"]'}
+_TYPE_NAMES: Mapping[type, str] = {str: "text in quotes", list: 'a list, such as ["read"]'}
 
 
 class _Table(NamedTuple):
@@ -106,7 +106,10 @@ class _Parser:
         try:
             yield
         except OttlaError as error:
-            self._errors.append(f"{table.places.get(key, table.places[''])}: {error}")
+            self._add_error(table, key, str(error))
+
+    def _add_error(self, table: _Table, key: str, error: str) -> None:
+        self._errors.append(f"{table.places.get(key, table.places[''])}: {error}")
 
     def _remember_places(self, subject: Subject, table: _Table) -> None:
         self._places.update({(subject, key): place for key, place in table.places.items()})
@@ -132,9 +135,8 @@ class _Parser:
     def _read_acls(self, table: _Table) -> None:
         known = ("principal", "host", *syntax.PERMISSION_KEYS, *syntax.RESOURCE_KEYS)
         for key in table.values:
-            with self._at(table, key):
-                if key not in known:
-                    raise TopicFileError([f"unknown key {key!r} of an ACL{nearest(key, known)}"])
+            if key not in known:
+                self._add_error(table, key, f"unknown key {key!r} of an ACL{nearest(key, known)}")
         resource_keys = [key for key in table.values if key in syntax.RESOURCE_KEYS]
         if len(resource_keys) != 1:
             raise TopicFileError(['an ACL needs exactly one resource, such as topic = "orders" or cluster = true'])
@@ -149,10 +151,9 @@ class _Parser:
         for key, permission in syntax.PERMISSION_KEYS.items():
             for operation in map(str, table.get(key, list) if key in table.values else ()):
                 if operation not in syntax.OPERATIONS:
-                    with self._at(table, key):
-                        raise TopicFileError(
-                            [f"unknown operation {operation!r}{nearest(operation, syntax.OPERATIONS)}"]
-                        )
+                    self._add_error(
+                        table, key, f"unknown operation {operation!r}{nearest(operation, syntax.OPERATIONS)}"
+                    )
                     continue
                 acl = effective_acl(fields._replace(operation=syntax.OPERATIONS[operation], permission=permission))
                 self._acls[acl] = None

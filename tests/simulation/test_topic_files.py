@@ -27,7 +27,7 @@ from tests.support.seeds import scaled, seeds
 
 pytestmark = pytest.mark.virtual_time
 
-SECURED = {"authorizer_class_name": "standard", "super_users": "User:ANONYMOUS"}
+SECURED: dict[str, Any] = {"authorizer_class_name": "standard", "super_users": "User:ANONYMOUS"}
 SHOP = "\n".join(
     f"""
     [[topics]]

@@ -27,7 +27,7 @@ def acl(text: str) -> Acl:
 
 
 def with_acls(*texts: str) -> ClusterSnapshot:
-    acls = [AclFields(*pattern, *entry) for pattern, entry in map(acl, texts)]
+    acls = [AclFields._make(pattern + entry) for pattern, entry in map(acl, texts)]
     return ClusterSnapshot(acls=acls, names={ResourceKind.TOPIC: ["payments"], ResourceKind.GROUP: ["billing"]})
 
 
