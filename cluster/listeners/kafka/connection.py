@@ -135,6 +135,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return self._running > 0 or bool(self._slots) or self._muted is not None
 
     @property
+    def age_s(self) -> float:
+        """The time since the connection was opened."""
+        return self.listener.now_s() - self._opened_s
+
+    @property
     def gone(self) -> bool:
         """Whether the connection is closed."""
         return self._transport is None
@@ -468,10 +473,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self.close()
         self._running -= 1
         slot.answer(pieces)
-        if header.api_key == ApiKey.METADATA and not self._slots:
-            age_s = self.listener.now_s() - self._opened_s
-            if closes_after_metadata(dispatcher.lease_expired_s(), age_s):
-                self.close()
+        is_last_metadata = header.api_key == ApiKey.METADATA and not self._slots
+        if is_last_metadata and closes_after_metadata(dispatcher.lease_expired_s(), self.age_s):
+            self.close()
 
     async def _paced_fetch(
         self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedResponseSlot

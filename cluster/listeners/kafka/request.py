@@ -30,6 +30,10 @@ class Connection(Protocol):
     is_librdkafka: bool
 
     @property
+    def age_s(self) -> float:
+        """The time since the connection was opened."""
+
+    @property
     def gone(self) -> bool:
         """Whether the connection is closed."""
 

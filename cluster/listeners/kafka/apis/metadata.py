@@ -44,7 +44,7 @@ CLUSTER_OPERATIONS = sum(1 << bit for bit in (5, 7, 8, 9, 10, 11, 12))
 class KafkaMetadata:
     """Answers Metadata requests with the brokers, the topics and their leaders.
 
-    For librdkafka, it also lists the brokers that were recently fenced.
+    For librdkafka's running producers and consumers, it also lists the brokers that were recently fenced.
     """
 
     def __init__(
@@ -95,8 +95,10 @@ class KafkaMetadata:
             for topic in entries
         )
         alive = {broker.node_id for broker in image.brokers.values() if not broker.fenced}
-        is_librdkafka = client.connection is not None and client.connection.is_librdkafka
-        listed = alive | self._recently_fenced.nodes() if is_librdkafka else alive
+        listed, connection = alive, client.connection
+        # A client that asks for no topics has no partitions to keep.
+        if (everything or requested) and connection is not None and connection.is_librdkafka:
+            listed = alive | self._recently_fenced.nodes(connection.age_s)
         return MetadataResponse(
             brokers=tuple(
                 MetadataResponseBroker(
