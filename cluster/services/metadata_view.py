@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable, Mapping
 
+from msgspec import structs
+
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
@@ -10,6 +12,7 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.client_metrics import describe_client_metrics
+from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.effective_config import (
     ConfigLayers,
     EffectiveValue,
@@ -18,12 +21,13 @@ from ottla.kraft.metadata.effective_config import (
     describe_topic,
     topic_resource,
     topic_value,
+    with_required_settings,
 )
 from ottla.kraft.metadata.errors import BrokerNotRegisteredError, InvalidRequestError, UnknownTopicError
 from ottla.kraft.metadata.group_config import describe_group
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
-from ottla.kraft.metadata.requests import ReadIndex
+from ottla.kraft.metadata.requests import NewTopic, ReadIndex
 from ottla.kraft.metadata.topic_roles import rules_of
 from ottla.kraft.metadata_cache import Metadata
 from ottla.storage.log_config import MAX_BATCH_BYTES
@@ -117,6 +121,12 @@ class MetadataView:
         own = self.current_image().config(resource)
         group = resource.type == ResourceType.GROUP
         return describe_group(own, layers) if group else describe_client_metrics(own)
+
+    def new_topic_configs(self, topic: NewTopic) -> list[EffectiveValue]:
+        """Return what `configs` would return after the creation of a topic. Raises InvalidConfigError."""
+        own = normalised(topic_resource(topic.name), topic.configs)
+        layers = structs.replace(self.own_settings_layers(), topic=own)
+        return describe_topic(with_required_settings(layers, topic.name))
 
     def config_resources(self, kind: ResourceType) -> list[str]:
         """Return the names of configurable resources: all topics and brokers, but only groups and subscriptions with

@@ -139,7 +139,12 @@ def config_layers(
         image.cluster_config,
         static,
     )
-    if topic is None or topic not in REQUIRED_SETTINGS:
+    return layers if topic is None else with_required_settings(layers, topic)
+
+
+def with_required_settings(layers: ConfigLayers, topic: str) -> ConfigLayers:
+    """Return the layers with the values that an internal topic requires."""
+    if topic not in REQUIRED_SETTINGS:
         return layers
     overrides = {
         key: value

@@ -4,15 +4,17 @@ import asyncio
 from typing import Any, cast
 
 import pytest
+from msgspec import structs
 
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.errors import ErrorCode
+from ottla.kraft.metadata.topic_names import AUDIT_TOPIC
 from ottla.wire.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from ottla.wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from ottla.wire.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tests.cluster.security.authorization.secured import EVERYTHING, secured_node
 
 COUNT = 2000
@@ -54,3 +56,19 @@ async def test_a_reassignment_can_forbid_a_change_of_the_replication_factor() ->
             topic = ReassignableTopic(name="orders", partitions=(ReassignablePartition(replicas=replicas),))
             request = AlterPartitionReassignmentsRequest(topics=(topic,), allow_replication_factor_change=False)
             assert (await node.call(request)).responses[0].partitions[0].error_code == code
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("name", ["new", AUDIT_TOPIC])
+async def test_validate_only_returns_what_the_creation_returns(name: str) -> None:
+    """An internal topic also has the settings that it requires."""
+    values = {"retention.ms": "+5", "max.message.bytes": "20971520", "remote.copy.lag.ms": "0"}
+    configs = tuple(CreatableTopicConfig(name=key, value=value) for key, value in values.items())
+    topic = CreatableTopic(name=name, num_partitions=2, replication_factor=-1, configs=configs)
+    async with secured_node() as node:
+        await node.set_acls(EVERYTHING)
+        (validated,) = (await node.call(CreateTopicsRequest(topics=(topic,), validate_only=True))).topics
+        (created,) = (await node.call(CreateTopicsRequest(topics=(topic,)))).topics
+    assert (validated.error_code, validated.num_partitions, validated.replication_factor) == (ErrorCode.NONE, 2, 1)
+    assert ("retention.ms", "5") in [(config.name, config.value) for config in validated.configs]
+    assert structs.replace(validated, topic_id=created.topic_id) == created

@@ -66,7 +66,6 @@ DIFFERENCES = (
     Difference("SHARE_.* topics(.partitions)?: twice", "INVALID_REQUEST", "Kafka ignores one of the acknowledgements"),
     Difference("SHARE_ACKNOWLEDGE .*batches: no items", "partitions.NONE", "Kafka leaves the partition out"),
     Difference("ALTER_SHARE_GROUP_OFFSETS topics.partitions: no items", r"responses=\[\]", SHAPE),
-    Difference("CREATE_TOPICS validate_only: opposite", r"topics.configs=\[\]", "only a real topic has settings"),
     Difference(
         "DESCRIBE_QUORUM .*",
         "topics.partitions.NONE",

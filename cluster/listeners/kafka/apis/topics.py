@@ -9,8 +9,8 @@ from ottla.cluster.listeners.kafka.apis.config_entries import KAFKA_SOURCE
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError, shortened
-from ottla.kraft.metadata.errors import Refusal
-from ottla.kraft.metadata.records import NIL_ID, ConfigResource, ResourceType
+from ottla.kraft.metadata.errors import InvalidConfigError, Refusal
+from ottla.kraft.metadata.records import NIL_ID
 from ottla.kraft.metadata.replies import CreatedTopic, Reply, TopicsCreated, TopicsDeleted
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from ottla.wire.messages.create_partitions import (
@@ -87,9 +87,10 @@ class KafkaTopics:
                 for topic in topics
             ]
         assert isinstance(reply, TopicsCreated), reply
-        return await map_in_pieces(reply.topics, lambda topic: self._created(topic, request.validate_only))
+        outcomes = zip(change.topics, reply.topics, strict=True)
+        return list(await collect_in_pieces(self._created(new, topic) for new, topic in outcomes))
 
-    def _created(self, topic: CreatedTopic, validate_only: bool) -> CreatableTopicResult:
+    def _created(self, new: NewTopic, topic: CreatedTopic) -> CreatableTopicResult:
         if topic.refusal is not None:
             return CreatableTopicResult(
                 name=topic.name, error_code=topic.refusal.code, error_message=topic.refusal.message
@@ -100,14 +101,14 @@ class KafkaTopics:
             num_partitions=topic.partitions,
             replication_factor=topic.replication_factor,
             # This must not be null: Java's client fails on it.
-            configs=() if validate_only else self._configs(topic.name),
+            configs=self._configs(new),
         )
 
-    def _configs(self, name: str) -> tuple[CreatableTopicConfigs, ...]:
+    def _configs(self, new: NewTopic) -> tuple[CreatableTopicConfigs, ...]:
         try:
-            entries = self._admin.configs(ConfigResource(ResourceType.TOPIC, name))
-        except OttlaError:
-            # The topic has been deleted since, or this node does not know it yet.
+            entries = self._admin.new_topic_configs(new)
+        except InvalidConfigError:
+            # The controller runs another release, and has accepted a setting that this node refuses.
             return ()
         return tuple(
             CreatableTopicConfigs(name=entry.key, value=entry.value, config_source=KAFKA_SOURCE[entry.source])
