@@ -22,7 +22,7 @@ from ottla.storage.errors import (
     OffsetOutOfRangeError,
 )
 from ottla.storage.leader_epochs import EpochEnd
-from ottla.storage.log_config import LogConfig
+from ottla.storage.log_config import MAX_MESSAGE_BYTES, LogConfig
 from ottla.storage.log_maintenance import expired_segments
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.errors import OutOfOrderSequenceError
@@ -116,6 +116,13 @@ def test_a_request_with_an_invalid_batch_is_rejected_as_a_whole(error: type[Exce
         with pytest.raises(error):
             log.append_as_leader(buffer, 0, NOW_MS)
     assert (log.log_end_offset, log.size_bytes, len(state_of(log).producers)) == (0, 0, 0)
+
+
+def test_the_error_for_a_long_batch_recommends_only_a_limit_that_is_possible() -> None:
+    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", LogConfig(max_message_bytes=1000))
+    for size, remedy in ((2000, "or raise it"), (MAX_MESSAGE_BYTES, "no topic accepts more than 16777216 bytes")):
+        with pytest.raises(BatchTooLargeError, match=remedy):
+            log.append_as_leader(batch(bytes(size)), 0, NOW_MS)
 
 
 def test_a_follower_rejects_damaged_batches_and_decreasing_offsets(log: PartitionLog) -> None:

@@ -23,8 +23,10 @@ from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEV
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.records.stream import decode_batches
+from ottla.v1 import admin_pb2
 from tests.integration.operations.commands import ottla as command
 from tests.integration.upgrade.load import PARTITIONS
+from tests.kraft.metadata.kafka_defaults import TOPIC_DEFAULTS
 from tests.support.releases import FOLDER, Program, old
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
@@ -151,3 +153,35 @@ def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nod
             folders = [node.folder / f"node{node.node_id}" / f"{topic}-{partition}" for node in cluster.nodes]
             ((records, _),) = set(map(_digest, folders))
             assert records == count // PARTITIONS > 0
+
+
+async def _set_kafkas_settings(bootstrap: str) -> None:
+    async with Admin(bootstrap) as admin:
+        await admin.create_topic("created", configs=TOPIC_DEFAULTS | {"max.message.bytes": "20971520"})
+        await admin.create_topic("altered")
+        await admin.alter_topic_configs("altered", set_=TOPIC_DEFAULTS | {"max.message.bytes": "2147483647"})
+        await admin.create_topic("inherits")
+        brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
+        await admin.alter_configs(brokers, set_={"message.max.bytes": "104857600"})
+
+
+async def _size_limit(bootstrap: str, topic: str) -> str:
+    async with Admin(bootstrap) as admin:
+        return next(entry.value for entry in await admin.topic_configs(topic) if entry.name == "max.message.bytes")
+
+
+def test_an_earlier_release_reads_the_settings_that_it_would_have_refused(old: Program, nodes: MixedNodes) -> None:
+    cluster = nodes.cluster
+    for node_id in (1, 2, 3):
+        nodes.start(node_id, CURRENT)
+    nodes.wait_until_healthy()
+    asyncio.run(_set_kafkas_settings(cluster.bootstrap))
+    nodes.stop()
+    logs = "".join(node.log.read_text(encoding="utf-8") for node in cluster.nodes)
+    for setting in ("max.message.bytes=20971520", "max.message.bytes=2147483647", "message.max.bytes=104857600"):
+        assert f"{setting} is above the maximum, so 16777216 applies" in logs
+    for node_id in (1, 2, 3):
+        nodes.start(node_id, old)
+    nodes.wait_until_healthy()
+    for topic in ("created", "altered", "inherits"):
+        assert asyncio.run(_size_limit(cluster.bootstrap, topic)) == "16777216"
