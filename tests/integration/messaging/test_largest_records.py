@@ -70,6 +70,6 @@ def test_a_limit_above_the_maximum_is_lowered_and_a_longer_batch_is_refused(ottl
             listener.Publish(pb.PublishRequest(topic=topic, records=[log_pb2.Record(value=value)]))
     errors = []
     producer = Producer(ottla_cluster.librdkafka | {"message.max.bytes": 2 * MAX_MESSAGE_BYTES})
-    producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error.code()))
+    producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error and error.code()))
     producer.flush(LIMIT_S)
     assert errors == [ErrorCode.MESSAGE_TOO_LARGE]
