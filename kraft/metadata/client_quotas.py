@@ -118,10 +118,12 @@ def check_rate(owner: QuotaEntity, key: str, rate: float | None) -> None:
         raise InvalidRequestError(f"unknown quota {key!r} for {shown(owner)}: supported are {', '.join(known)}")
     if key in (REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE):
         if rate is not None and not FRACTION_MIN <= rate <= RATE_MAX:
-            raise InvalidRequestError(f"{key}={rate}: must be a number of at least {FRACTION_MIN}")
+            raise InvalidRequestError(f"{key}={rate}: must be a number of at least {FRACTION_MIN}, up to {RATE_MAX}")
     elif rate is not None and not (1 <= rate <= RATE_MAX and rate == int(rate)):
         unit = "connections" if key == CONNECTION_CREATION_RATE else "bytes"
-        raise InvalidRequestError(f"{key}={rate}: must be a whole number of {unit} per second, at least 1")
+        raise InvalidRequestError(
+            f"{key}={rate}: must be a whole number of {unit} per second, at least 1, up to {RATE_MAX}"
+        )
 
 
 def shown(quota_entity: QuotaEntity) -> str:

@@ -49,7 +49,7 @@ def apply(
     """Make the cluster's topics, ACLs and quotas match a file.
 
     It deletes nothing, and changes only what the file names. It asks before a change that can delete records, move
-    keys, weaken the guarantees or lock clients out. `ottla export` writes such a file.
+    keys or weaken the guarantees, and before an ACL that can lock clients out. `ottla export` writes such a file.
 
     Example: ottla apply topics.toml --dry-run
     """
@@ -102,7 +102,9 @@ def _confirmed(shown: "Plan") -> "Select":
 
     risky = {difference for difference in shown.differences if difference.risk}
     try:
-        is_confirmed = not risky or typer.confirm(f"Make {_count(risky, 'change')} marked with ! too?", err=True)
+        is_confirmed = not risky or typer.confirm(
+            f"Make all changes, including the {len(risky)} marked with !?", err=True
+        )
     except typer.Abort as abort:
         if not isinstance(abort.__context__, EOFError):
             raise
@@ -154,7 +156,7 @@ def _creation_lines(file: Path, applied: Sequence["Difference"], plan: "Plan") -
     """Describe a run that has only created what was missing."""
     yield from _difference_lines(applied)
     if plan.differences:
-        yield f"The cluster differs from {file}, and keeps its values. `ottla apply {file}` changes them:"
+        yield f"The cluster differs from {file}, and stays so until you run `ottla apply {file}`:"
         yield from _difference_lines(plan.differences)
     else:
         yield f"{_count(applied, 'change')}; the cluster matches {file}"
@@ -203,8 +205,9 @@ def _progress(what: str) -> Iterator[Callable[[int, int], None]]:
 
 
 def export(
+    context: typer.Context,
     output: Annotated[
-        Path | None, typer.Option("--output", "-o", metavar="FILE", help="Write this file instead of printing.")
+        Path | None, typer.Option("--output", "-o", metavar="FILE", help="Write or replace this file.")
     ] = None,
     bootstrap_server: Annotated[
         str,
@@ -224,13 +227,24 @@ def export(
 
     Comments at its top name what the file lacks.
 
-    Example: ottla export --bootstrap-server kafka:9092 --output topics.toml
+    Example: ottla export --bootstrap-server kafka:9092 --output exported.toml
     """
     from ottla.topic_files import exporting, formatting
 
     if json and output:
         raise typer.BadParameter("`ottla apply` reads TOML, so redirect the JSON instead", param_hint="--output")
-    cluster = common.run(_read_cluster(bootstrap, bootstrap_server, command_config))
+    try:
+        properties = property_file(str(command_config)) if command_config else None
+    except ArgumentTypeError as error:
+        raise typer.BadParameter(str(error), param_hint="--command-config") from None
+    source = context.get_parameter_source("client_config")
+    if source is not None and source.name == "COMMANDLINE":
+        if properties is not None:
+            raise typer.BadParameter("--client-config also has a login: use one of them", param_hint="--command-config")
+    elif bootstrap_server:
+        # OTTLA_CLIENT_CONFIG has the password of another cluster.
+        properties = properties or {}
+    cluster = common.run(_read_cluster(bootstrap, bootstrap_server, properties))
     file, notes = common.guarded(lambda: exporting.export(cluster))
     if json:
         common.print_json({**formatting.to_tables(file), "notes": notes})
@@ -246,22 +260,22 @@ def export(
             echo(as_line(f"note: {note}"), err=True)
 
 
-async def _read_cluster(bootstrap: str, kafka_bootstrap: str, command_config: Path | None) -> "ClusterSnapshot":
+async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[str, str] | None) -> "ClusterSnapshot":
     from ottla.client.admin import Admin
+    from ottla.client.errors import AuthenticationError, NoBrokerError, TlsError
     from ottla.client.kafka.client import KafkaClient
     from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
     from ottla.client.security.client_settings import security_properties
     from ottla.topic_files import kafka_snapshot, ottla_snapshot
 
-    if command_config is not None:
-        try:
-            # It replaces OTTLA_CLIENT_CONFIG even if it has no login: that one is for another cluster.
-            COMMAND_CONFIG.set(ClientConfig(security_properties(property_file(str(command_config)))))
-        except ArgumentTypeError as error:
-            raise typer.BadParameter(str(error), param_hint="--command-config") from None
+    if properties is not None:
+        COMMAND_CONFIG.set(ClientConfig(security_properties(properties)))
     with _progress("reading") as on_progress:
         if kafka_bootstrap:
-            with closing(KafkaClient(kafka_bootstrap)) as client:
-                return await kafka_snapshot.read_for_export(client, on_progress)
+            try:
+                with closing(KafkaClient(kafka_bootstrap)) as client:
+                    return await kafka_snapshot.read_for_export(client, on_progress)
+            except (AuthenticationError, NoBrokerError, TlsError) as error:
+                common.fail(f"{error}\nWith --bootstrap-server, TLS and the login are set in --command-config FILE.")
         async with Admin(bootstrap) as admin:
             return await ottla_snapshot.read_for_export(admin, on_progress)

@@ -166,9 +166,11 @@ class Applier:
         return self._file.place(difference.subject, difference.key)
 
 
+_MAY_BE_HIDDEN = "; to compare an existing topic, this login needs the rights DESCRIBE and DESCRIBE_CONFIGS on it"
 _HINTS: Mapping[ErrorCode, str] = {
     ErrorCode.INVALID_REPLICATION_FACTOR: "; --replicas N fits the file to a smaller cluster",
-    ErrorCode.TOPIC_ALREADY_EXISTS: "; this login needs the rights DESCRIBE and DESCRIBE_CONFIGS on it",
+    ErrorCode.TOPIC_ALREADY_EXISTS: _MAY_BE_HIDDEN,
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: _MAY_BE_HIDDEN,
 }
 
 

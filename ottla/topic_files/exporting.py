@@ -41,7 +41,7 @@ RECORD_KEYS = frozenset(
 USUAL_MIN_ISR = 2
 """The default of a cluster with three or more nodes."""
 _WEAKER_VALUES = {"flush.policy": "os", "unclean.leader.election.enable": "true"}
-_ANY_TOPIC = "ottla-export-probe"
+_ANY_TOPIC = "any-other-topic"
 
 
 def export(cluster: ClusterSnapshot) -> tuple[TopicFile, list[str]]:
@@ -119,7 +119,7 @@ def _acls(described: Sequence[AclFields], notes: list[str]) -> list[Acl]:
             if fields.permission == Permission.ALLOW:
                 notes.append(f"An ALLOW for {about} is left out: {error}.")
             else:
-                errors.append(f"a DENY for {about} would protect nothing in Ottla, so replace it first: {error}")
+                errors.append(f"Ottla cannot express the DENY for {about}, so the file would allow more: {error}")
     if errors:
         raise TopicFileError(list(dict.fromkeys(errors)))
     notes[:] = dict.fromkeys(notes)

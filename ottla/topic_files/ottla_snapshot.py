@@ -1,13 +1,14 @@
 """Reads the topics, ACLs and quotas of an Ottla cluster over gRPC."""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Collection, Sequence
 from statistics import mode
 
 from ottla.client.admin import Admin
 from ottla.client.errors import DENIALS, BrokerError
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import client_quotas
-from ottla.kraft.metadata.acls import AclFields, ResourceKind
+from ottla.kraft.metadata.acls import WILDCARD, AclFields, ResourceKind, ResourcePattern
 from ottla.kraft.metadata.topic_roles import TopicRole, role_of
 from ottla.topic_files.exporting import names_to_probe
 from ottla.topic_files.model import ClusterSnapshot, DescribedTopic, OnProgress, Quotas, TopicFile, no_progress
@@ -29,8 +30,8 @@ async def read_for_export(admin: Admin, on_progress: OnProgress = no_progress) -
 async def read_for_plan(admin: Admin, file: TopicFile, on_progress: OnProgress = no_progress) -> ClusterSnapshot:
     """Return what a file must be compared with. It needs only the rights for what the file has. Raises ClientError."""
     topics = {topic.name: topic for topic in await admin.topics(catch_up=True)}
-    named = await _describe(admin, [topics[name] for name in file.topics if name in topics], on_progress)
-    cluster = ClusterSnapshot(named, names={ResourceKind.TOPIC: topics.keys()})
+    named = [topics[name] for name in file.topics if name in topics]
+    cluster = ClusterSnapshot(await _describe(admin, named, on_progress))
     # ACLs are read after the resources, because they are created before them. Otherwise the ACLs that another
     # process has just created with a topic would look like missing ACLs of an old topic.
     try:
@@ -39,16 +40,31 @@ async def read_for_plan(admin: Admin, file: TopicFile, on_progress: OnProgress =
         if file.acls or error.code not in DENIALS:
             raise
         cluster.notes.append(f"The cluster's ACLs were not compared: {error}")
-    if cluster.acls is not None:
-        kinds = {acl.pattern.kind for acl in set(file.acls) - {fields.to_acl() for fields in cluster.acls}}
-        if ResourceKind.GROUP in kinds:
-            cluster.names[ResourceKind.GROUP] = [group.group_id for group in await admin.groups()]
-        if ResourceKind.TRANSACTIONAL_ID in kinds:
-            transactions = await admin.transactions()
-            cluster.names[ResourceKind.TRANSACTIONAL_ID] = [listed.transactional_id for listed in transactions]
+    if cluster.acls is not None and (missing := set(file.acls) - {fields.to_acl() for fields in cluster.acls}):
+        cluster.names = await _existing_names(admin, cluster, topics.keys(), {acl.pattern for acl in missing})
     if file.quotas:
         cluster.quotas = await _quotas(admin)
     return cluster
+
+
+async def _existing_names(
+    admin: Admin, cluster: ClusterSnapshot, topics: Collection[str], patterns: Collection[ResourcePattern]
+) -> dict[ResourceKind, Collection[str]]:
+    """Return the resources that new ACLs with these patterns may affect. A name that is hidden counts as existing."""
+    wanted: dict[ResourceKind, set[str]] = defaultdict(set)
+    for pattern in patterns:
+        wanted[pattern.kind].add(pattern.name)
+    probes = (wanted[ResourceKind.TOPIC] - {WILDCARD}).union(names_to_probe(cluster)).difference(topics)
+    hidden = [name for name in sorted(probes) if await _is_hidden(admin, name)]
+    names: dict[ResourceKind, Collection[str]] = {ResourceKind.TOPIC: [*topics, *hidden]}
+    if wanted[ResourceKind.GROUP]:
+        # The right to list ACLs is also the right to list all groups.
+        names[ResourceKind.GROUP] = [group.group_id for group in await admin.groups()]
+    if ids := wanted[ResourceKind.TRANSACTIONAL_ID]:
+        # A login from which topics are hidden may not see all transactional ids either.
+        listed = [transaction.transactional_id for transaction in await admin.transactions()]
+        names[ResourceKind.TRANSACTIONAL_ID] = [*listed, *ids] if hidden else listed
+    return names
 
 
 async def _describe(admin: Admin, topics: Sequence[pb.Topic], on_progress: OnProgress) -> dict[str, DescribedTopic]:

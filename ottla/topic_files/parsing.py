@@ -10,7 +10,6 @@ from typing import Any, NamedTuple, TypeVar
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import client_quotas
 from ottla.kraft.metadata.acls import CLUSTER_NAME, WILDCARD, Acl, AclFields
-from ottla.kraft.metadata.config_definitions import TOPIC_KEYS
 from ottla.kraft.metadata.config_engine import INT32_MAX, as_text, nearest
 from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.effective_config import topic_resource
@@ -94,11 +93,12 @@ class _Parser:
             places = [{"": f"{self._file_name}: table {number + 1} of {section}"} for number in range(len(tables))]
         for table, table_places in zip(tables, places, strict=True):
             values: dict[str, Any] = {}
+            flat = _Table(values, table_places)
             for key, value in _flattened(table):
                 if key in values:
-                    self._errors.append(f"{table_places.get(key, table_places[''])}: {key} is given twice: remove one")
+                    self._add_error(flat, key, f"{key} is given twice: remove one")
                 values[key] = value
-            yield _Table(values, table_places)
+            yield flat
 
     @contextmanager
     def _at(self, table: _Table, key: str = "") -> Iterator[None]:
@@ -109,7 +109,8 @@ class _Parser:
             self._add_error(table, key, str(error))
 
     def _add_error(self, table: _Table, key: str, error: str) -> None:
-        self._errors.append(f"{table.places.get(key, table.places[''])}: {error}")
+        place = table.places.get(key) or table.places.get(key.partition(".")[0], table.places[""])
+        self._errors.append(f"{place}: {error}")
 
     def _remember_places(self, subject: Subject, table: _Table) -> None:
         self._places.update({(subject, key): place for key, place in table.places.items()})
@@ -196,8 +197,11 @@ def _topic_value(topic: str, key: str, value: object) -> dict[str, str]:
         if not (type(value) is int and 1 <= value <= limit):
             raise TopicFileError([f"{key}={value!r}: must be a whole number from 1 to {limit}"])
         return {key: str(value)}
-    if key not in TOPIC_KEYS and key.startswith(("partition", "replica")):
-        raise TopicFileError([f"unknown key {key!r} of a topic: write {PARTITIONS} or {REPLICAS}"])
+    for meant in (PARTITIONS, REPLICAS):
+        if key.startswith(meant[:-1]):
+            raise TopicFileError([f"unknown key {key!r} of a topic: write {meant}"])
+    if key.startswith(("config.", "configs.", "settings.")):
+        raise TopicFileError([f"unknown key {key!r}: write {key.partition('.')[2]} directly in the topic's table"])
     if not isinstance(value, str | int | float):
         raise TopicFileError([f'{key}={value!r}: must be a number, true, false, or text such as "compact,delete"'])
     return normalised(topic_resource(topic), {key: as_text(value)})

@@ -91,31 +91,38 @@ def plan(file: TopicFile, cluster: ClusterSnapshot) -> Plan:
 def creations(differences: Sequence[Difference]) -> list[Difference]:
     """Return the differences that only add something, and need no confirmation.
 
-    An ALLOW that overlaps a DENY which needs one is not among them: alone, it would allow more than the file does.
+    An ALLOW that overlaps a DENY which needs one waits, too: alone, it would allow more than the file does. A new topic
+    to which a waiting ACL applies gets an error, because it must not exist without its ACLs.
     """
-    denials = [
-        difference.subject
-        for difference in differences
-        if isinstance(difference.subject, Acl) and difference.risk
-        if difference.subject.entry.permission is Permission.DENY
-    ]
+    acls = {difference.subject: difference for difference in differences if isinstance(difference.subject, Acl)}
+    risky = [acl for acl, difference in acls.items() if difference.risk and not difference.error]
+    denials = [acl for acl in risky if acl.entry.permission is Permission.DENY]
+    waiting = {*risky, *(acl for acl in acls if any(_limits(denial, acl) for denial in denials))}
     return [
-        difference
+        difference._replace(error=_why_incomplete(difference.subject, waiting))
         for difference in differences
-        if difference.old is None and not difference.risk and not difference.error
-        if not any(_limits(denial, difference.subject) for denial in denials)
+        if difference.old is None and not difference.error and difference.subject not in waiting
     ]
 
 
-def _limits(denial: Acl, subject: Subject) -> bool:
-    """Return whether the subject is an ALLOW, and a DENY may apply to some of its requests."""
-    if not isinstance(subject, Acl) or subject.entry.permission is Permission.DENY:
-        return False
-    principals = {denial.entry.principal, subject.entry.principal}
+def _why_incomplete(subject: Subject, waiting: set[Acl]) -> str:
+    for acl in sorted(waiting) if isinstance(subject, str) else ():
+        if acl.pattern.kind is ResourceKind.TOPIC and acl.pattern.applies_to(str(subject)):
+            return (
+                f"topic {subject!r} cannot be created without the ACL {acl}, which waits for a confirmation: run "
+                "`ottla apply FILE` once"
+            )
+    return ""
+
+
+def _limits(denial: Acl, acl: Acl) -> bool:
+    """Return whether an ACL is an ALLOW, and a DENY may apply to some of its requests."""
+    principals = {denial.entry.principal, acl.entry.principal}
     return (
-        denial.pattern.kind is subject.pattern.kind
+        acl.entry.permission is Permission.ALLOW
+        and denial.pattern.kind is acl.pattern.kind
         and (len(principals) == 1 or EVERY_USER in principals)
-        and (denial.pattern.applies_to(subject.pattern.name) or subject.pattern.applies_to(denial.pattern.name))
+        and (denial.pattern.applies_to(acl.pattern.name) or acl.pattern.applies_to(denial.pattern.name))
     )
 
 
@@ -147,6 +154,8 @@ def _topic_differences(name: str, values: Mapping[str, str], topic: DescribedTop
         difference = Difference(name, key, old_values.get(key, ""), value)
         if key == REPLICAS:
             remedy = f"run `ottla topics reassign {name} --replication-factor {value} --wait`, or change the file"
+            if topic.replicas < int(value):
+                remedy += f"; on a smaller cluster, add --replicas {topic.replicas}"
             yield difference._replace(
                 error=f"topic {name!r} has the replication factor {topic.replicas}, not {value}: {remedy}"
             )

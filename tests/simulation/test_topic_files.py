@@ -308,3 +308,12 @@ async def test_an_export_says_that_its_login_may_not_see_all_topics() -> None:
         assert "payments" not in text
         with pytest.raises(TopicFileError, match="this login needs the rights DESCRIBE"):
             await apply(admin, '[[topics]]\nname = "payments"')
+
+
+@pytest.mark.parametrize("resource", ['topic = "payments"', 'topic-prefix = "p"', 'transactional-id = "hidden"'])
+async def test_a_deny_for_what_the_login_cannot_see_needs_a_confirmation(resource: str) -> None:
+    async with running(authorizer_class_name="standard", allow_everyone_if_no_acl_found=True) as (_, admin):
+        await admin.create_topic("payments")
+        await admin.create_acls(allowing_acls("User:ann", ["read"], TOPIC, "pay", prefixed=True))
+        plan = await Applier(admin, parsed(f'[[acls]]\nprincipal = "User:*"\n{resource}\ndeny = ["all"]')).check()
+        assert [difference.risk[:20] for difference in plan.differences] == ["can lock clients out"]

@@ -96,9 +96,11 @@ def why_never_matching(acl: pb.Acl) -> str:
     """Return why no request can match an ACL's principal, host or name, and what to write instead; "" if one can."""
     kind, _, name = acl.principal.partition(":")
     if kind != "User" or not name:
-        return f"the principal {acl.principal!r} never matches: write User:{name or 'NAME'}"
+        user = name if name and kind.lower() == "user" else "NAME"
+        return f"the principal {acl.principal!r} never matches: write User:{user}"
     if acl.host != "*" and not _is_client_address(acl.host):
-        return f"the host {acl.host!r} never matches: use * or single IP addresses, such as 10.0.0.7 or 2001:db8::7"
+        advice = "use * or single IP addresses, such as 10.0.0.7 or 2001:db8::7, but no names or ranges"
+        return f"the host {acl.host!r} never matches: {advice}"
     is_wildcard = acl.resource_name == "*" and acl.pattern_type == pb.ACL_PATTERN_TYPE_LITERAL
     if acl.resource_type == TOPIC and not is_wildcard and not _TOPIC_NAME.fullmatch(acl.resource_name):
         return f"no topic can match {acl.resource_name!r}: use a name, a prefix without *, or the literal name *"

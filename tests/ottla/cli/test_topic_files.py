@@ -57,7 +57,7 @@ def test_the_commands_of_the_page_work(base_port: int) -> None:
     for answer in ("", "n\n"):
         refused = ottla("apply topics.toml", answer)
         assert (refused.code, "confirm with --yes" in refused.err) == (1, True)
-    assert "keeps its values" in ottla("apply topics.toml --create-only").out
+    assert "stays so until" in ottla("apply topics.toml --create-only").out
     assert follow("Change a topic", "console") == 3
     assert follow("Change a topic", "sh") == 0
 
@@ -77,6 +77,9 @@ def test_the_commands_of_the_page_work(base_port: int) -> None:
     assert ottla("apply exported.toml --dry-run").code == 0
     kafka = f"--bootstrap-server 127.0.0.1:{base_port + 201} --command-config ottla-data/clients/admin.properties"
     assert ottla(f"export {kafka}").out == Path("exported.toml").read_text(encoding="utf-8")
+    address = f"--bootstrap-server 127.0.0.1:{base_port + 201}"
+    assert "are set in --command-config" in ottla(f"export {address}").err
+    assert ottla(f"export {address} --client-config ottla-data/clients/admin.toml").code == 0
     assert ottla("export --json").facts["quotas"] == [{"user": "shop", "producer_byte_rate": 1048576}]
 
     file.write_text(text.replace("replicas = 3", "replicas = 2"), encoding="utf-8")

@@ -76,5 +76,5 @@ def test_a_refused_setting_that_decides_which_records_exist_stops_the_file(key: 
     [READER._replace(host="10.0.0.0/8"), READER._replace(principal="Group:guests"), READER._replace(operation=99)],
 )
 def test_a_deny_that_cannot_be_expressed_fails_the_export(denial: AclFields) -> None:
-    with pytest.raises(TopicFileError, match="would protect nothing in Ottla"):
+    with pytest.raises(TopicFileError, match="Ottla cannot express the DENY"):
         export(ClusterSnapshot(acls=[READER, denial._replace(permission=Permission.DENY)]))

@@ -47,10 +47,11 @@ def test_all_errors_are_reported_with_their_lines() -> None:
         "t.toml:4: unknown topic configuration 'retention.msx'; did you mean 'retention.ms'?",
         "t.toml:5: preallocate='maybe': must be true or false",
         "t.toml:8: topic 'orders' is also at t.toml:1: merge the two tables",
-        "t.toml:9: unknown key 'replication.factor' of a topic: write partitions or replicas",
+        "t.toml:9: unknown key 'replication.factor' of a topic: write replicas",
         "t.toml:15: unknown key 'hosts' of an ACL; did you mean 'host'?",
         "t.toml:14: unknown operation 'reed'; did you mean 'read'?",
-        "t.toml:19: producer_byte_rate=0.5: must be a whole number of bytes per second, at least 1",
+        "t.toml:19: producer_byte_rate=0.5: must be a whole number of bytes per second, at least 1, up to "
+        + str(2**53),
         "t.toml: unknown section 'topic'; did you mean 'topics'?",
     ]
 
@@ -66,6 +67,7 @@ def test_all_errors_are_reported_with_their_lines() -> None:
         ('[[topics]]\nname = "__consumer_offsets"', "is internal"),
         ('[[topics]]\nname = "a"\nretention.ms = 1\n"retention.ms" = 2', "retention.ms is given twice"),
         ('[[topics]]\nname = "a"\ncleanup.policy = ["compact"]', "must be a number, true, false, or text"),
+        ('[[topics]]\nname = "a"\nconfig = {"retention.ms" = 5}', "t.toml:3: unknown key 'config.retention.ms': write"),
         (ACL, "exactly one resource"),
         (ACL + 'topic = "a"\ngroup = "a"', "exactly one resource"),
         (ACL + "cluster = false", "write cluster = true"),

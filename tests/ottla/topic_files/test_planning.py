@@ -103,9 +103,16 @@ def test_a_deny_and_a_first_acl_of_what_exists_need_a_confirmation(existing: str
 def test_an_allow_is_not_created_without_the_deny_that_limits_it() -> None:
     limited = ["allow User:* topic payroll", "allow User:eve topic *"]
     others = ["allow User:ann topic payroll", "allow User:eve topic orders", "allow User:eve group payroll"]
-    file = TopicFile({"payroll": {}}, [acl(text) for text in ("deny User:eve topic-prefix pay", *limited, *others)])
+    file = TopicFile({}, [acl(text) for text in ("deny User:eve topic-prefix pay", *limited, *others)])
     created = creations(plan(file, with_acls("allow User:ann topic payments")).differences)
-    assert {difference.subject for difference in created} == {"payroll", *map(acl, others)}
+    assert {difference.subject for difference in created} == set(map(acl, others))
+
+
+@pytest.mark.parametrize("waiting", ["deny User:eve topic-prefix pay", "allow User:ann topic-prefix pay"])
+def test_a_topic_is_not_created_without_an_acl_that_needs_a_confirmation(waiting: str) -> None:
+    payroll, orders = creations(plan(TopicFile({"payroll": {}, "orders": {}}, [acl(waiting)]), with_acls()).differences)
+    assert "topic 'payroll' cannot be created without the ACL" in payroll.error
+    assert orders.error == ""
 
 
 def test_denials_come_first_and_topics_last() -> None:
