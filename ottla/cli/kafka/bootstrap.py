@@ -6,28 +6,31 @@ import asyncio
 import ssl
 import struct
 
+from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError
-from ottla.client.kafka.listeners import grpc_address
+from ottla.client.kafka.listeners import GrpcListener, grpc_listener
 from ottla.client.kafka.login import logged_in
+from ottla.v1.admin_pb2 import GetMetadataRequest
 from ottla.wire.errors import WireError
 from ottla.wire.messages.metadata import MetadataRequest, MetadataResponse
 
 TIMEOUT_S = 3.0
-METADATA_VERSION = 1
+METADATA_VERSION = 2
 
 
 async def grpc_listeners(bootstrap: str) -> str:
     """Return the gRPC addresses for Kafka addresses. An address that is not a Kafka listener is taken as a gRPC
     address.
 
-    Raises NoBrokerError if none responds.
+    Raises NoBrokerError if none responds, or if no node's gRPC listener can be reached from here.
     """
     addresses: list[str] = []
     silent: list[str] = []
+    without_grpc: list[str] = []
     for address in (part.strip() for part in bootstrap.split(",") if part.strip()):
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                addresses.append(await _resolve(address))
+                listener, cluster_id = await _resolve(address)
         except (ConnectionResetError, BrokenPipeError, ssl.SSLError):
             # A gRPC listener with TLS ends connections that do not announce HTTP/2.
             addresses.append(address)
@@ -35,15 +38,48 @@ async def grpc_listeners(bootstrap: str) -> str:
             silent.append(f"{address}: {error.strerror or error}")
         except (WireError, TimeoutError, asyncio.IncompleteReadError, struct.error, ValueError):
             addresses.append(address)
+        else:
+            if problem := await _grpc_problem(listener.address, cluster_id):
+                without_grpc.append(_listener_to_add(address, listener, problem))
+            else:
+                addresses.append(listener.address)
     if not addresses:
-        raise NoBrokerError(f"no broker responds ({'; '.join(silent)})")
+        raise NoBrokerError(without_grpc[0] if without_grpc else f"no broker responds ({'; '.join(silent)})")
     return ",".join(addresses)
 
 
-async def _resolve(address: str) -> str:
-    async with logged_in(address) as listener:
-        metadata = await listener.call(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
-        resolved = await grpc_address(listener, metadata.brokers)
-    if not resolved:
+async def _resolve(address: str) -> tuple[GrpcListener, str | None]:
+    """Return the gRPC listener of the node at a Kafka address, and the id of its cluster."""
+    async with logged_in(address) as connection:
+        metadata = await connection.call(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
+        listener = await grpc_listener(connection, metadata.brokers)
+    if listener is None:
         raise NoBrokerError(f"{address} is a Kafka broker, not an Ottla node: use Kafka's own tools")
-    return resolved
+    return listener, metadata.cluster_id
+
+
+async def _grpc_problem(address: str, cluster_id: str | None) -> str:
+    """Say why a gRPC address does not lead to the cluster, or return "".
+
+    A node in a container may advertise 127.0.0.1:9090. On the host, that can be the address of another cluster.
+    """
+    view, request = ClusterView(address), GetMetadataRequest(topics=[""])
+    try:
+        metadata = await view.call(
+            lambda stub, timeout: stub.GetMetadata(request, timeout=timeout), timeout_s=TIMEOUT_S
+        )
+    except NoBrokerError:
+        return "" if view.has_reached_node else "does not respond"
+    finally:
+        await view.close()
+    return "" if metadata.cluster_id == cluster_id else "belongs to another cluster"
+
+
+def _listener_to_add(address: str, listener: GrpcListener, problem: str) -> str:
+    name, host = listener.name, address.rpartition(":")[0]
+    return (
+        f"this command also needs gRPC, but the node at {address} advertises {listener.address} for it, which "
+        f"{problem} here. Give the node a listener {name} that this machine can reach: for example, add "
+        f"{name}://0.0.0.0:9090 to its listeners and {name}://{host}:9090 to its advertised listeners, and publish "
+        f"port 9090"
+    )

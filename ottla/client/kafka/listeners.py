@@ -1,6 +1,7 @@
 """Finds the gRPC address of a node through its Kafka listener, for clients in the same network."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.connection import BrokerConnection
@@ -18,13 +19,28 @@ CONFIGS_VERSION = 1
 BROKER = 4
 
 
+class GrpcListener(NamedTuple):
+    """The gRPC listener for the clients of a Kafka listener."""
+
+    name: str
+    """The name that matches the Kafka listener's. The node may have no such listener."""
+    address: str
+    """The advertised address of that listener, or else of the node's first gRPC listener."""
+
+
 def address_of(broker: MetadataResponseBroker | FindCoordinatorResponse) -> str:
     """Return host:port, with an IPv6 address in brackets."""
     return f"[{broker.host}]:{broker.port}" if ":" in broker.host else f"{broker.host}:{broker.port}"
 
 
 async def grpc_address(connection: BrokerConnection, brokers: Sequence[MetadataResponseBroker]) -> str:
-    """Return the gRPC address of the connected node, or "" if it is not an Ottla node.
+    """Return only the address of `grpc_listener`, or "" if the connected node is not an Ottla node."""
+    listener = await grpc_listener(connection, brokers)
+    return listener.address if listener else ""
+
+
+async def grpc_listener(connection: BrokerConnection, brokers: Sequence[MetadataResponseBroker]) -> GrpcListener | None:
+    """Return the gRPC listener of the connected node, or None if it is not an Ottla node.
 
     `brokers` must come from a Metadata response of the same listener. Raises WireError, IncompleteReadError,
     ConnectionError, and NoBrokerError if the client lacks the right.
@@ -41,23 +57,21 @@ async def grpc_address(connection: BrokerConnection, brokers: Sequence[MetadataR
     for result in response.results:
         values = {config.name: config.value or "" for config in result.configs}
         if values.get(GRPC):
-            return matching_grpc_address(addresses[result.resource_name], values.get(KAFKA, ""), values[GRPC])
+            return matching_grpc_listener(addresses[result.resource_name], values.get(KAFKA, ""), values[GRPC])
     if any(result.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for result in response.results):
         raise NoBrokerError(
             "finding the gRPC address through a Kafka listener needs the right DESCRIBE_CONFIGS on the cluster: give "
             "the address of a gRPC listener instead"
         )
-    return ""
+    return None
 
 
-def matching_grpc_address(address: str, kafka: str, grpc: str) -> str:
+def matching_grpc_listener(address: str, kafka: str, grpc: str) -> GrpcListener:
     """Return the gRPC listener whose name has the same ending as that of the Kafka listener, or else the first.
 
     For example, KAFKA_HOST and GRPC_HOST serve the same clients. `kafka` and `grpc` are lists of `NAME://host:port`.
     """
     listeners = {name: at for name, _, at in (listener.partition("://") for listener in grpc.split(","))}
-    for name, _, at in (listener.partition("://") for listener in kafka.split(",")):
-        grpc_name = "GRPC" + name.removeprefix("KAFKA")
-        if at == address and grpc_name in listeners:
-            return listeners[grpc_name]
-    return next(iter(listeners.values()))
+    kafka_names = {at: name for name, _, at in (listener.partition("://") for listener in kafka.split(","))}
+    name = "GRPC" + kafka_names.get(address, "").removeprefix("KAFKA")
+    return GrpcListener(name, listeners.get(name, next(iter(listeners.values()))))

@@ -2,7 +2,7 @@
 
 from uuid import UUID
 
-from ottla.client.kafka.listeners import matching_grpc_address
+from ottla.client.kafka.listeners import matching_grpc_listener
 from ottla.cluster.listeners.grpc.metadata import kafka_address
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint, node_endpoints
 from ottla.kraft.metadata.records import BrokerEndpoint, RegisterBroker
@@ -35,6 +35,6 @@ def test_a_grpc_client_is_told_the_kafka_listener_for_its_network() -> None:
 def test_a_kafka_client_finds_the_grpc_listener_for_its_network() -> None:
     kafka = "KAFKA://node1:9092,KAFKA_HOST://127.0.0.1:19291"
     grpc = "GRPC://node1:9090,GRPC_HOST://127.0.0.1:19091"
-    assert matching_grpc_address("127.0.0.1:19291", kafka, grpc) == "127.0.0.1:19091"
-    assert matching_grpc_address("node1:9092", kafka, grpc) == "node1:9090"
-    assert matching_grpc_address("node1:9092", "KAFKA://node1:9092", "GRPC_HOST://h:1,GRPC_TWO://h:2") == "h:1"
+    assert matching_grpc_listener("127.0.0.1:19291", kafka, grpc) == ("GRPC_HOST", "127.0.0.1:19091")
+    assert matching_grpc_listener("node1:9092", kafka, grpc) == ("GRPC", "node1:9090")
+    assert matching_grpc_listener("node1:9092", kafka, "GRPC_HOST://h:1,GRPC_TWO://h:2") == ("GRPC", "h:1")

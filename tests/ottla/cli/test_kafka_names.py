@@ -1,5 +1,7 @@
 """Kafka's command names with Kafka's options, against a Kafka listener, with outputs of Kafka's form."""
 
+import asyncio
+import random
 import re
 from pathlib import Path
 
@@ -8,6 +10,7 @@ import pytest
 from ottla.cli.kafka.console_consumer import formatted
 from ottla.client.records import ConsumerRecord
 from ottla.local.cluster import LocalCluster
+from ottla.local.ports import free_base_port
 from tests.ottla.cli.conftest import Ottla
 
 pytestmark = pytest.mark.level("ci")
@@ -180,3 +183,23 @@ def test_a_record_is_printed_as_kafkas_formatter_does() -> None:
     record = ConsumerRecord("t", 3, 7, 99, None, None, (("h", b"x"), ("n", None)))
     said = dict.fromkeys(("print.timestamp", "print.partition", "print.offset", "print.headers", "print.key"), "true")
     assert formatted(record, said) == (b"CreateTime:99\tPartition:3\tOffset:7\th:x,n:null\tnull\tnull\n")
+
+
+@pytest.mark.parametrize(
+    "problem", ["belongs to another cluster", pytest.param("does not respond", marks=pytest.mark.level("nightly"))]
+)
+def test_a_grpc_address_that_does_not_lead_to_the_node_is_refused(
+    ottla: Ottla, cluster: LocalCluster, tmp_path: Path, problem: str
+) -> None:
+    """The node is like one in a container that publishes only its Kafka port."""
+    grpc = "127.0.0.1:1" if problem == "does not respond" else cluster.nodes[0].grpc
+    port = free_base_port(1, random.Random())
+    other = LocalCluster.init(tmp_path, nodes=1, base_port=port, settings={"advertised.listeners": f"GRPC://{grpc}"})
+    try:
+        asyncio.run(other.up())
+        refused = ottla(f"kafka-topics --bootstrap-server {other.nodes[0].kafka} --create --topic misplaced")
+    finally:
+        other.down()
+    assert refused.code == 1
+    assert f"advertises {grpc} for it, which {problem} here. Give the node a listener GRPC that" in refused.err
+    assert "misplaced" not in ottla("topics list").out
