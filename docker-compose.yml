@@ -3,6 +3,7 @@
 #   SDK and commands    127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093   ottla:9090
 #   Kafka clients       127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293   ottla:9092
 #   Web console         http://127.0.0.1:19391 (also 19392 and 19393)
+# Kafka's tutorials and Spring expect localhost:9092. For that, put OTTLA_KAFKA_PORT=9092 into a file .env.
 # For clients on other machines, set this machine's address in the environment or in a file .env:
 #   OTTLA_HOST=192.168.1.5 docker compose up -d
 # This file has no authentication: every client that can reach that address can read, write and delete everything.
@@ -49,6 +50,8 @@ services:
     ports:
       - ${OTTLA_HOST:-127.0.0.1}:19091:9091
       - ${OTTLA_HOST:-127.0.0.1}:19291:9093
+      # A second bootstrap port for Kafka clients. Compose has no optional ports, so the default is a spare one.
+      - ${OTTLA_HOST:-127.0.0.1}:${OTTLA_KAFKA_PORT:-19290}:9093
       - ${OTTLA_HOST:-127.0.0.1}:19391:8081
     volumes: ["data1:/var/lib/ottla"]
     environment:

@@ -54,7 +54,7 @@ prefix `OTTLA_`, use upper case, and replace `.` with `_`. In a TOML file write 
 
 Every `OTTLA_*` variable must be a setting, except those of Ottla's clients, compose files and tests (such as
 `OTTLA_BOOTSTRAP` and `OTTLA_HOST`) and those that Kubernetes derives from the names of services (such as `OTTLA_PORT`
-and `OTTLA_SERVICE_HOST`). A node [translates](../start/from-kafka.md) the `KAFKA_*` variables of a Kafka node.
+and `OTTLA_SERVICE_HOST`). A node [translates](kafka-configuration.md) the `KAFKA_*` variables of a Kafka node.
 Otherwise such a variable has no effect, and the node logs a warning with Ottla's name for it.
 
 The settings of topics and brokers can also be changed at runtime; these values are stored in the cluster's metadata.

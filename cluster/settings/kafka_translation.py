@@ -21,7 +21,7 @@ _LISTENER = re.compile(r"([\w-]+)://(.*):(\d{1,5})", re.ASCII)
 _CONTROLLER_NAMES, _INTER_BROKER_NAME = "controller.listener.names", "inter.broker.listener.name"
 _VOTERS, _BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
 _PROTOCOL_MAP = "listener.security.protocol.map"
-_USE_OWN_SETTINGS = "give a secure node Ottla's own settings (docs/start/from-kafka.md#secure-clusters)"
+_USE_OWN_SETTINGS = "give a secure node Ottla's own settings (docs/reference/kafka-configuration.md#secure-clusters)"
 _INTERNAL_TOPICS = {
     "offsets.topic.replication.factor": "the offsets of groups",
     "transaction.state.log.replication.factor": "the states of transactions",

@@ -13,7 +13,7 @@ ENVIRONMENT_PREFIX = "OTTLA_"
 ENVIRONMENT = "the environment"
 _NOT_SETTINGS = re.compile(
     # Our clients and commands, our compose files, our tests.
-    r"OTTLA_(BOOTSTRAP|CLIENT_CONFIG|DEBUG|LOCAL_DIR|CLIENTS|HOST|TEST_\w+)"
+    r"OTTLA_(BOOTSTRAP|CLIENT_CONFIG|DEBUG|LOCAL_DIR|CLIENTS|HOST|KAFKA_PORT|TEST_\w+)"
 )
 _SERVICE_LINK = re.compile(
     r"(OTTLA|KAFKA)_PORT=.*|\w+_PORT=(tcp|udp|sctp)://.*"

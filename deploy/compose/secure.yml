@@ -70,7 +70,7 @@ services:
     <<: *setup
     init: true
     entrypoint: [sh, -c, python -m ottla.local.compose_secrets users && touch /run/done && exec sleep infinity]
-    healthcheck: {test: [CMD, test, -e, /run/done], interval: 4s, start_period: 60s}
+    healthcheck: {test: [CMD, test, -e, /run/done], interval: 4s, start_period: 5m}
     depends_on:
       node1: {condition: service_healthy}
       node2: {condition: service_healthy}

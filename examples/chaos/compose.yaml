@@ -52,7 +52,7 @@ services:
     image: ${POSTGRES_IMAGE:-postgres:17}
     environment: {POSTGRES_PASSWORD: example}
     volumes: ["./payments/schema.sql:/docker-entrypoint-initdb.d/schema.sql:ro"]
-    healthcheck: {test: pg_isready -h 127.0.0.1, interval: 3s, retries: 20}
+    healthcheck: {test: pg_isready -h 127.0.0.1, interval: 3s, start_period: 5m}
 
   broker-a:
     <<: *node

@@ -1,7 +1,10 @@
-"""Follows docs/guides/compose.md: the start, a service of another project, an upgrade, and more nodes."""
+"""Follows docs/guides/compose.md: the start, a service of another project, an upgrade, a lost volume, and more nodes.
+The same cluster serves the start of docs/guides/kafka.md.
+"""
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -13,13 +16,19 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "compose
 
 PAGE = "docs/guides/compose.md"
 TOPIC_FILES_PAGE = "docs/guides/topic-files.md"
+KAFKA_PAGE = "docs/guides/kafka.md"
 
 
-def follow(compose: Compose, heading: str) -> str:
+def follow(compose: Compose, heading: str, page: str = PAGE) -> str:
     """Run the commands of a section, and return their output."""
-    (script,) = blocks(PAGE, heading, "sh")
+    (script,) = blocks(page, heading, "sh")
+    script = script.replace("ottla_data", f"{compose.project}_data").replace("localhost", compose.host)
     command = ["bash", "-ec", script.replace("docker compose", compose.command)]
-    environment = {**os.environ, "OTTLA_HOST": compose.host}
+    environment = {
+        **os.environ,
+        "OTTLA_HOST": compose.host,
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+    }
     return subprocess.check_output(command, env=environment, stdin=subprocess.DEVNULL, timeout=COMMAND_S, text=True)
 
 
@@ -40,7 +49,11 @@ def run_service_with_topic_file(compose: Compose, folder: Path) -> None:
     assert "~ topic orders: partitions 1 -> 6" in log
 
 
-def test_the_commands_of_the_page_work(tmp_path: Path) -> None:
+def test_the_commands_of_the_page_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (line,) = blocks(KAFKA_PAGE, "A cluster at localhost:9092", "ini")
+    name, value = line.strip().split("=")
+    # Compose reads the environment like a file .env, which a test must not write into the checkout.
+    monkeypatch.setenv(name, value)
     with removed_afterwards(Compose("ottla-page", "127.0.0.69")) as compose:
         follow(compose, "Start the cluster")
 
@@ -54,5 +67,20 @@ def test_the_commands_of_the_page_work(tmp_path: Path) -> None:
             docker(*own_project, "down")
 
         run_service_with_topic_file(compose, tmp_path)
+
+        assert follow(compose, "Kafka's tools without Java", KAFKA_PAGE).endswith("\nhello\n")
+        (program,) = blocks(KAFKA_PAGE, "Produce and consume", "python")
+        subprocess.run(
+            [sys.executable, "-c", program.replace("localhost", compose.host)], check=True, timeout=COMMAND_S
+        )
+        assert compose.ottla(1, "consume fruit --from-beginning --exit") == "one\n"
+
         assert "healthy: nodes that serve: 3" in follow(compose, "Upgrade")
+
+        directory_id = ("exec", "-T", "node2", "cat", "directory.id")
+        lost_id = compose(*directory_id)
+        assert "healthy: nodes that serve: 3" in follow(compose, "Replace a lost volume")
+        assert compose(*directory_id) != lost_id
+        assert b"banana" in compose("exec", "-T", "node2", "sh", "-c", "cat orders-0/*.log")
+
         assert "healthy: nodes that serve: 5" in follow(compose, "More nodes")

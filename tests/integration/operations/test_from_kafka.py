@@ -2,8 +2,10 @@
 
 import json
 import random
+import re
 import subprocess
 import sys
+import urllib.request
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -88,9 +90,8 @@ def test_apaches_examples_run_with_only_the_image_changed(tmp_path: Path, nodes:
 def test_the_compose_file_of_the_page_keeps_its_data(tmp_path: Path) -> None:
     (text,) = blocks("docs/start/from-kafka.md", "A compose file", "yaml")
     (script,) = blocks("docs/start/from-kafka.md", "A compose file", "sh")
-    port = free_base_port(1, random.Random()) + 1
-    text = text.replace("127.0.0.1:9092", f"127.0.0.1:{port}").replace("localhost:9092", f"localhost:{port}")
-    with running(tmp_path, text) as compose:
+    port = free_base_port(3, random.Random()) + 1
+    with running(tmp_path, with_ports_from(port, text)) as compose:
         command = ["bash", "-ec", script.replace("docker compose", compose.command)]
         output = subprocess.check_output(command, stdin=subprocess.DEVNULL, text=True)
         assert "is KAFKA_HOST://" in output
@@ -100,6 +101,31 @@ def test_the_compose_file_of_the_page_keeps_its_data(tmp_path: Path) -> None:
         compose("up", "-d", "--wait")
         assert b"orders" in compose("exec", "-T", "broker", "ottla", "topics", "list")
         assert_kafka_clients_are_served(port, 1)
+        assert_added_listeners_serve_the_host(compose, tmp_path / "compose.yml", port)
+
+
+def with_ports_from(port: int, text: str) -> str:
+    """Replace the host's ports 9092, 9090 and 8080 with `port` and the next two."""
+    for free_port, page_port in enumerate((9092, 9090, 8080), port):
+        text = re.sub(rf"(127\.0\.0\.1|localhost):{page_port}", rf"\1:{free_port}", text)
+    return text
+
+
+def assert_added_listeners_serve_the_host(compose: Compose, file: Path, port: int) -> None:
+    heading = "Use Ottla's commands and the console"
+    (new_lines,), (script,) = (blocks("docs/start/from-kafka.md", heading, language) for language in ("yaml", "sh"))
+    command = [sys.executable, "-m", *with_ports_from(port, script).split()]
+    refused = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "add GRPC_HOST://0.0.0.0:9090 to its listeners" in refused.stderr
+    text = file.read_text("utf-8")
+    for line in with_ports_from(port, new_lines).splitlines():
+        text = re.sub(rf"(?m)^{line.partition(':')[0]}:.*", line, text)
+    file.write_text(text, "utf-8")
+    compose("up", "-d", "--wait")
+    assert "orders" in subprocess.check_output(command, text=True).split()
+    assert b"orders" in compose("exec", "-T", "broker", "ottla", "topics", "list")
+    with urllib.request.urlopen(f"http://localhost:{port + 2}", timeout=LIMIT_S) as response:
+        assert b"/static/app.js" in response.read()
 
 
 def test_the_file_that_kafka_ships_starts_a_node(tmp_path: Path) -> None:
