@@ -17,6 +17,7 @@ NIGHTLY = {
     "kafka-clients": r"compat/clients/",
     "grpc-languages": r"compat/messaging/test_examples.py",
     "grpc-clients": r"compat/(messaging|proxies)/",
+    "move-from-kafka": r"compat/move/",
     "kafka-tools": r"compat/|ottla/testing/test_outside.py",
     "model": r"model/",
     "windows": r"platforms/test_windows.py",

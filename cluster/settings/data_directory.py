@@ -16,7 +16,8 @@ def refuse_kafka_data(log_dir: str) -> None:
     if os.path.exists(Path(log_dir, _KAFKA_META_FILE)):
         raise ConfigurationError(
             f"{log_dir} has data of Apache Kafka ({_KAFKA_META_FILE}), which Ottla cannot read; nothing was changed. "
-            "Use an empty folder or a new volume, and copy the records with MirrorMaker 2 (docs/start/from-kafka.md)"
+            "Use an empty folder or a new volume, and copy the records with MirrorMaker 2 "
+            "(docs/guides/move-from-kafka.md)"
         )
 
 

@@ -1,0 +1,314 @@
+"""Checks the copy that MirrorMaker 2 makes with mm2.properties. docs/guides/move-from-kafka.md shows how to use it.
+
+Offsets cannot show whether a copy is complete, because markers, aborted records and compacted records have offsets but
+are not copied. So this script reads records. It exits with 1 if it finds a problem.
+"""
+
+import argparse
+import hashlib
+import json
+import re
+import sys
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from confluent_kafka import (
+    Consumer,
+    ConsumerGroupTopicPartitions,
+    IsolationLevel,
+    KafkaError,
+    KafkaException,
+    TopicPartition,
+)
+from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec, ResourceType
+
+from ottla.client.security.client_settings import security_properties
+from ottla.common.properties import parse_properties
+
+TIMEOUT_S = 120
+PROGRESS_TOPIC = "mm2-offsets.old.internal"
+LIBRDKAFKA_KEYS = {
+    "ssl.truststore.location": ("ssl.ca.location",),
+    "ssl.keystore.location": ("ssl.key.location", "ssl.certificate.location"),
+    "ssl.truststore.type": (),
+    "ssl.keystore.type": (),
+}
+"""The keys of librdkafka for those of Java's client, where they differ. All files are PEM."""
+
+
+class Partition(NamedTuple):
+    topic: str
+    number: int
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.number}"
+
+
+class Record(NamedTuple):
+    offset: int
+    key: bytes | None
+    is_tombstone: bool
+    digest: bytes
+    """A hash of the key, the value, the headers and the timestamp."""
+
+
+class Comparison(NamedTuple):
+    """How the copy of a partition differs from the original."""
+
+    problem: str
+    extra_records: int
+    safe_offsets: Mapping[int, int]
+    """For offsets in the original: an offset in the copy from which a group skips no record."""
+
+
+def compare_in_order(
+    originals: Iterable[Record], copies: Iterable[Record], offsets: Collection[int], copy_offsets: range
+) -> Comparison:
+    """Check that the copy has every original record, in the same order. It may have more."""
+    unread_copies = iter(copies)
+    untranslated = sorted(offsets, reverse=True)
+    safe_offsets = dict.fromkeys(offsets, copy_offsets.stop)
+    extra_records = 0
+    for original in originals:
+        for copy in unread_copies:
+            if copy.digest == original.digest:
+                break
+            extra_records += 1
+        else:
+            return Comparison(f"the record at offset {original.offset} is missing or differs", 0, {})
+        while untranslated and untranslated[-1] <= original.offset:
+            safe_offsets[untranslated.pop()] = copy.offset
+    return Comparison("", extra_records + sum(1 for _ in unread_copies), safe_offsets)
+
+
+def compare_by_key(
+    originals: Iterable[Record],
+    copies: Iterable[Record],
+    offsets: Collection[int],
+    copy_offsets: range,
+    *,
+    expires: bool,
+) -> Comparison:
+    """Check the last record of each key, because the clusters compact at different times.
+
+    `expires`: the topic also deletes old records, so the copy may have keys that the original has lost.
+    """
+    last_originals, last_copies = ({record.key: record for record in records} for records in (originals, copies))
+    for key, original in last_originals.items():
+        if last_copies[key].digest != original.digest if key in last_copies else not original.is_tombstone:
+            return Comparison(f"the record at offset {original.offset} is missing or differs", 0, {})
+    extra_keys = [key for key, copy in last_copies.items() if key not in last_originals and not copy.is_tombstone]
+    if extra_keys and not expires:
+        return Comparison(f"only the new cluster has the key {extra_keys[0]!r}", 0, {})
+    # A group continues after the last record that it has read. It then also gets values that are overwritten later.
+    pairs = [(record.offset, last_copies[key].offset) for key, record in last_originals.items() if key in last_copies]
+    safe_offsets = {
+        offset: max((copy + 1 for original, copy in pairs if original < offset), default=copy_offsets.start)
+        for offset in offsets
+    }
+    return Comparison("", len(extra_keys), safe_offsets)
+
+
+class Cluster:
+    """Reads one of the clusters of mm2.properties. Its methods raise KafkaException."""
+
+    def __init__(self, alias: str, properties: Mapping[str, str]) -> None:
+        own = {key.removeprefix(f"{alias}."): value for key, value in properties.items() if key.startswith(f"{alias}.")}
+        if "bootstrap.servers" not in own:
+            sys.exit(f"the file has no {alias}.bootstrap.servers: append the addresses of the {alias} cluster")
+        settings: dict[str, Any] = {"bootstrap.servers": own["bootstrap.servers"]}
+        for key, value in security_properties(own).items():
+            settings |= dict.fromkeys(LIBRDKAFKA_KEYS.get(key, (key,)), value)
+        self._admin = AdminClient(settings)
+        self._consumer = Consumer(
+            {
+                **settings,
+                "group.id": "check-copy",
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "isolation.level": "read_committed",
+                "enable.partition.eof": True,
+                "fetch.wait.max.ms": 10,
+                "fetch.queue.backoff.ms": 10,
+            }
+        )
+
+    def close(self) -> None:
+        self._consumer.close()
+
+    def partitions(self) -> list[Partition]:
+        topics = self._admin.list_topics(timeout=TIMEOUT_S).topics
+        for topic in topics.values():
+            if topic.error is not None:
+                raise KafkaException(topic.error)
+        return sorted(Partition(name, number) for name, topic in topics.items() for number in topic.partitions)
+
+    def cleanup_policy(self, topic: str) -> str:
+        (settings,) = self._admin.describe_configs([ConfigResource(ResourceType.TOPIC, topic)]).values()
+        return str(settings.result(TIMEOUT_S)["cleanup.policy"].value)
+
+    def stable_offsets(self, partition: Partition) -> range:
+        """Return the offsets from the start of a partition up to its first open transaction, or to its end."""
+        start, end = OffsetSpec.earliest(), OffsetSpec.latest()
+        return range(*(self._offset(partition, spec, IsolationLevel.READ_COMMITTED) for spec in (start, end)))
+
+    def end(self, partition: Partition) -> int:
+        """Return the end of a partition, after the records of open transactions."""
+        return self._offset(partition, OffsetSpec.latest(), IsolationLevel.READ_UNCOMMITTED)
+
+    def _offset(self, partition: Partition, spec: Any, isolation_level: IsolationLevel) -> int:
+        (result,) = self._admin.list_offsets(
+            {TopicPartition(*partition): spec}, isolation_level=isolation_level
+        ).values()
+        offset: int = result.result(TIMEOUT_S).offset
+        if offset < 0:
+            raise KafkaException(f"the leader of {partition} does not respond")
+        return offset
+
+    def messages(self, partition: Partition, offsets: range) -> Iterator[Any]:
+        """Read committed records. A new call ends the previous one."""
+        if not offsets:
+            return
+        self._consumer.assign([TopicPartition(*partition, offsets.start)])
+        while True:
+            message: Any = self._consumer.poll(TIMEOUT_S)
+            if message is None:
+                raise KafkaException(f"{partition} has delivered nothing for {TIMEOUT_S} s")
+            if message.error() and message.error().code() != KafkaError._PARTITION_EOF:  # noqa: SLF001 - it is public
+                raise KafkaException(message.error())
+            if message.offset() >= offsets.stop:
+                return
+            if not message.error():
+                yield message
+
+    def records(self, partition: Partition, offsets: range) -> Iterator[Record]:
+        for message in self.messages(partition, offsets):
+            content = repr((message.key(), message.value(), message.headers() or [], message.timestamp()[1]))
+            digest = hashlib.sha256(content.encode()).digest()
+            yield Record(message.offset(), message.key(), message.value() is None, digest)
+
+    def group_offsets(self) -> dict[Partition, dict[str, int]]:
+        """Return the committed offsets of all consumer groups, by partition."""
+        listing = self._admin.list_consumer_groups().result(TIMEOUT_S)
+        if listing.errors:
+            raise KafkaException(listing.errors[0])
+        offsets: dict[Partition, dict[str, int]] = defaultdict(dict)
+        for group in listing.valid:
+            (result,) = self._admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group.group_id)]).values()
+            for entry in _checked_partitions(result):
+                if entry.offset >= 0:
+                    offsets[Partition(entry.topic, entry.partition)][group.group_id] = entry.offset
+        return offsets
+
+    def commit(self, group: str, partition: Partition, offset: int) -> None:
+        request = ConsumerGroupTopicPartitions(group, [TopicPartition(*partition, offset)])
+        (result,) = self._admin.alter_consumer_group_offsets([request]).values()
+        _checked_partitions(result)
+
+
+def _checked_partitions(future: Any) -> list[Any]:
+    entries: list[Any] = future.result(TIMEOUT_S).topic_partitions
+    for entry in entries:
+        if entry.error is not None:
+            raise KafkaException(entry.error)
+    return entries
+
+
+def lag_problems(old: Cluster, new: Cluster, partitions: Iterable[Partition]) -> Iterator[str]:
+    """Find committed records after the last one that MirrorMaker has copied."""
+    last_copied = {}
+    for partition in (partition for partition in new.partitions() if partition.topic == PROGRESS_TOPIC):
+        for message in new.messages(partition, new.stable_offsets(partition)):
+            connector, source = json.loads(message.key())
+            if connector == "MirrorSourceConnector":
+                offset = json.loads(message.value())["offset"] if message.value() else -1
+                last_copied[Partition(source["topic"], source["partition"])] = offset
+    for partition in partitions:
+        offsets = old.stable_offsets(partition)
+        rest = range(max(offsets.start, last_copied.get(partition, -1) + 1), offsets.stop)
+        if record := next(old.records(partition, rest), None):
+            yield f"{partition}: the lag is {offsets.stop - record.offset}"
+
+
+def copy_problems(
+    old: Cluster, new: Cluster, partitions: Iterable[Partition], *, correct_groups: bool
+) -> Iterator[str]:
+    """Find missing records, and groups that would skip records in the new cluster."""
+    old_groups, new_groups = old.group_offsets(), new.group_offsets()
+    for partition in partitions:
+        copy_offsets = new.stable_offsets(partition)
+        originals, copies = old.records(partition, old.stable_offsets(partition)), new.records(partition, copy_offsets)
+        offsets, policy = set(old_groups[partition].values()), old.cleanup_policy(partition.topic)
+        if "compact" in policy:
+            comparison = compare_by_key(originals, copies, offsets, copy_offsets, expires="delete" in policy)
+        else:
+            comparison = compare_in_order(originals, copies, offsets, copy_offsets)
+        if comparison.problem:
+            yield f"{partition}: {comparison.problem}"
+            continue
+        if comparison.extra_records:
+            print(f"{partition}: extra records in the new cluster: {comparison.extra_records}")
+        for group, old_offset in sorted(old_groups[partition].items()):
+            offset, safe_offset = new_groups[partition].get(group), comparison.safe_offsets[old_offset]
+            if offset is not None and offset <= safe_offset:
+                continue
+            if correct_groups:
+                new.commit(group, partition, safe_offset)
+                print(f"{partition}: the offset of group {group} is now {safe_offset}")
+            else:
+                yield f"{partition}: group {group} could skip records: add --correct-groups"
+
+
+def problems(old: Cluster, new: Cluster, excluded_topics: re.Pattern[str], args: argparse.Namespace) -> Iterator[str]:
+    """Run a command's own check, and those that both commands share."""
+
+    def ends() -> dict[Partition, int]:
+        return {
+            partition: old.end(partition)
+            for partition in old.partitions()
+            if not excluded_topics.fullmatch(partition.topic)
+        }
+
+    first_ends, existing = ends(), set(new.partitions())
+    for partition, end in first_ends.items():
+        if partition not in existing:
+            yield f"{partition}: the new cluster lacks this partition: create it, and add its topic to `topics`"
+        if old.stable_offsets(partition).stop < end:
+            yield f"{partition}: a transaction is open: wait until it is committed or aborted"
+    partitions = [partition for partition in first_ends if partition in existing]
+    if args.command == "lag":
+        yield from lag_problems(old, new, partitions)
+    else:
+        yield from copy_problems(old, new, partitions, correct_groups=args.correct_groups)
+    for partition, _ in sorted(ends().items() - first_ends.items()):
+        yield f"{partition}: records have arrived during this check: stop the producers"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    commands = parser.add_subparsers(dest="command", required=True)
+    lag = commands.add_parser("lag", help="Show what MirrorMaker has not copied yet.")
+    compare = commands.add_parser("compare", help="Compare all records, and the offsets of all groups.")
+    compare.add_argument("--correct-groups", action="store_true", help="Set offsets that are missing or too high.")
+    for command in (lag, compare):
+        command.add_argument("file", type=Path, help="MirrorMaker's properties.")
+    args = parser.parse_args()
+    count = 0
+    try:
+        properties = parse_properties(args.file.read_text("utf-8"))
+        excluded_topics = re.compile("|".join(map(str.strip, properties.get("topics.exclude", "").split(","))))
+        with closing(Cluster("old", properties)) as old, closing(Cluster("new", properties)) as new:
+            for problem in problems(old, new, excluded_topics, args):
+                print(problem, flush=True)
+                count += 1
+    except (KafkaException, OSError) as error:
+        sys.exit(f"the check could not finish: {error!r}")
+    print(f"problems: {count}" if count else "the lag is 0" if args.command == "lag" else "the copy is complete")
+    return int(count > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
