@@ -30,6 +30,7 @@ from ottla.common.properties import parse_properties
 
 TIMEOUT_S = 120
 PROGRESS_TOPIC = "mm2-offsets.old.internal"
+SUCCESSES = {"start": "MirrorMaker may start", "lag": "the lag is 0", "compare": "the copy is complete"}
 LIBRDKAFKA_KEYS = {
     "ssl.truststore.location": ("ssl.ca.location",),
     "ssl.keystore.location": ("ssl.key.location", "ssl.certificate.location"),
@@ -217,15 +218,32 @@ def _checked_partitions(future: Any) -> list[Any]:
     return entries
 
 
-def lag_problems(old: Cluster, new: Cluster, partitions: Iterable[Partition]) -> Iterator[str]:
-    """Find committed records after the last one that MirrorMaker has copied."""
-    last_copied = {}
+def last_copied_offsets(new: Cluster) -> dict[Partition, int]:
+    """Return MirrorMaker's progress, as offsets of the old cluster."""
+    offsets = {}
     for partition in (partition for partition in new.partitions() if partition.topic == PROGRESS_TOPIC):
         for message in new.messages(partition, new.stable_offsets(partition)):
             connector, source = json.loads(message.key())
             if connector == "MirrorSourceConnector":
                 offset = json.loads(message.value())["offset"] if message.value() else -1
-                last_copied[Partition(source["topic"], source["partition"])] = offset
+                offsets[Partition(source["topic"], source["partition"])] = offset
+    return offsets
+
+
+def start_problems(new: Cluster, partitions: Iterable[Partition]) -> Iterator[str]:
+    """Find partitions in which MirrorMaker would repeat or leave out records."""
+    last_copied = last_copied_offsets(new)
+    for partition in partitions:
+        has_records, was_copied = new.end(partition) > 0, last_copied.get(partition, -1) >= 0
+        if has_records and not was_copied:
+            yield f"{partition}: the new cluster already has records: check its address, or use an empty cluster"
+        if was_copied and not has_records:
+            yield f"{partition}: MirrorMaker would leave out the records of an earlier copy: use an empty cluster"
+
+
+def lag_problems(old: Cluster, new: Cluster, partitions: Iterable[Partition]) -> Iterator[str]:
+    """Find committed records after the last one that MirrorMaker has copied."""
+    last_copied = last_copied_offsets(new)
     for partition in partitions:
         offsets = old.stable_offsets(partition)
         rest = range(max(offsets.start, last_copied.get(partition, -1) + 1), offsets.stop)
@@ -263,22 +281,25 @@ def copy_problems(
 
 
 def problems(old: Cluster, new: Cluster, excluded_topics: re.Pattern[str], args: argparse.Namespace) -> Iterator[str]:
-    """Run a command's own check, and those that both commands share."""
+    """Run a command's own check, and those that the commands share."""
 
     def ends() -> dict[Partition, int]:
+        partitions = old.partitions()
         return {
-            partition: old.end(partition)
-            for partition in old.partitions()
-            if not excluded_topics.fullmatch(partition.topic)
+            partition: old.end(partition) for partition in partitions if not excluded_topics.fullmatch(partition.topic)
         }
 
     first_ends, existing = ends(), set(new.partitions())
-    for partition, end in first_ends.items():
-        if partition not in existing:
-            yield f"{partition}: the new cluster lacks this partition: create it, and add its topic to `topics`"
-        if old.stable_offsets(partition).stop < end:
+    print(f"partitions in the old cluster: {len(first_ends)}", file=sys.stderr)
+    for partition in sorted(first_ends.keys() - existing):
+        yield f"{partition}: the new cluster lacks this partition: create it, and add its topic to `topics`"
+    partitions = sorted(first_ends.keys() & existing)
+    if args.command == "start":
+        yield from start_problems(new, partitions)
+        return
+    for partition in partitions:
+        if old.stable_offsets(partition).stop < first_ends[partition]:
             yield f"{partition}: a transaction is open: wait until it is committed or aborted"
-    partitions = [partition for partition in first_ends if partition in existing]
     if args.command == "lag":
         yield from lag_problems(old, new, partitions)
     else:
@@ -290,10 +311,11 @@ def problems(old: Cluster, new: Cluster, excluded_topics: re.Pattern[str], args:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
+    start = commands.add_parser("start", help="Check that MirrorMaker may start.")
     lag = commands.add_parser("lag", help="Show what MirrorMaker has not copied yet.")
     compare = commands.add_parser("compare", help="Compare all records, and the offsets of all groups.")
     compare.add_argument("--correct-groups", action="store_true", help="Set offsets that are missing or too high.")
-    for command in (lag, compare):
+    for command in (start, lag, compare):
         command.add_argument("file", type=Path, help="MirrorMaker's properties.")
     args = parser.parse_args()
     count = 0
@@ -306,7 +328,7 @@ def main() -> int:
                 count += 1
     except (KafkaException, OSError) as error:
         sys.exit(f"the check could not finish: {error!r}")
-    print(f"problems: {count}" if count else "the lag is 0" if args.command == "lag" else "the copy is complete")
+    print(f"problems: {count}" if count else SUCCESSES[args.command])
     return int(count > 0)
 
 

@@ -47,6 +47,11 @@ class Clients:
         self.admin.create_topics([NewTopic(topic, partitions, config=dict(settings or {}))])[topic].result(LIMIT_S)
         until(lambda: topic in self.topics())
 
+    def delete(self, *topics: str) -> None:
+        for deletion in self.admin.delete_topics(list(topics)).values():
+            deletion.result(LIMIT_S)
+        until(lambda: self.topics().keys().isdisjoint(topics))
+
     def topics(self) -> dict[str, int]:
         """Return the numbers of partitions, without the cluster's internal topics."""
         topics = self.admin.list_topics(timeout=LIMIT_S).topics

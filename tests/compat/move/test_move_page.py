@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("java"), pytest.ma
 PAGE = "docs/guides/move-from-kafka.md"
 CREATE, COPY, STOP = "2. Create the topics and ACLs", "3. Copy the records", "4. Stop the clients"
 COMPARE, SWITCH, SECURE = "5. Compare", "6. Switch the clients", "Secure clusters"
-LAST_YEAR_MS = 1_700_000_000_000
+LONG_AGO_MS = 1_700_000_000_000
 ACLS = [
     ("TOPIC", "orders", "LITERAL", "User:shop", "*", "WRITE", "ALLOW"),
     ("TOPIC", "orders", "LITERAL", "User:billing", "*", "READ", "ALLOW"),
@@ -211,7 +211,7 @@ def fill_unusual_topics(kafka: Clients) -> None:
         ("shop.internal", {}, b"private"),
     ):
         kafka.create(topic, 1, settings)
-        kafka.send(topic, value, timestamp=LAST_YEAR_MS)
+        kafka.send(topic, value, timestamp=LONG_AGO_MS)
     limit = ConfigEntry("message.timestamp.before.max.ms", "60000", incremental_operation=AlterConfigOpType.SET)
     history = ConfigResource(ResourceType.TOPIC, "history", incremental_configs=[limit])
     kafka.admin.incremental_alter_configs([history])[history].result(LIMIT_S)
@@ -321,19 +321,21 @@ def fetch_a_refused_record(setup: Setup) -> None:
 def move_back(setup: Setup) -> None:
     terminal, kafka, ottla = setup
     topics = kafka.topics()
-    for deletion in kafka.admin.delete_topics(list(topics)).values():
-        deletion.result(LIMIT_S)
-    until(lambda: not kafka.topics())
+    terminal.succeeds("mv old.properties swapped; mv new.properties old.properties; mv swapped new.properties")
+    assert "orders-0: the new cluster already has records" in terminal.fails(terminal.block(COPY))
+    kafka.delete(*topics)
     for topic, partitions in topics.items():
         kafka.create(
             topic, partitions, {key: ottla.setting(topic, key) for key in ("cleanup.policy", "max.message.bytes")}
         )
-    terminal.succeeds("mv old.properties swapped; mv new.properties old.properties; mv swapped new.properties")
     terminal.succeeds(terminal.block(COPY))
     with terminal.mirror_maker():
         terminal.wait_for_lag()
     assert terminal.succeeds(terminal.block(COMPARE)).endswith("the copy is complete\n")
     assert_nothing_is_lost(ottla, kafka, topics)
+    kafka.delete("audit")
+    kafka.create("audit")
+    assert "audit-0: MirrorMaker would leave out the records" in terminal.fails(terminal.block(COPY))
 
 
 def test_a_user_of_the_page_loses_nothing(setup: Setup) -> None:
