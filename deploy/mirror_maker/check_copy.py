@@ -23,12 +23,13 @@ from confluent_kafka import (
     KafkaException,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec, ResourceType
+from confluent_kafka.admin import AdminClient, ConfigResource, OffsetSpec, ResourceType  # type: ignore[attr-defined]
 
 from ottla.client.security.client_settings import security_properties
 from ottla.common.properties import parse_properties
 
 TIMEOUT_S = 120
+EARLIEST, LATEST = OffsetSpec.earliest(), OffsetSpec.latest()  # type: ignore[no-untyped-call]
 PROGRESS_TOPIC = "mm2-offsets.old.internal"
 SUCCESSES = {"start": "MirrorMaker may start", "lag": "the lag is 0", "compare": "the copy is complete"}
 LIBRDKAFKA_KEYS = {
@@ -153,12 +154,11 @@ class Cluster:
 
     def stable_offsets(self, partition: Partition) -> range:
         """Return the offsets from the start of a partition up to its first open transaction, or to its end."""
-        start, end = OffsetSpec.earliest(), OffsetSpec.latest()
-        return range(*(self._offset(partition, spec, IsolationLevel.READ_COMMITTED) for spec in (start, end)))
+        return range(*(self._offset(partition, spec, IsolationLevel.READ_COMMITTED) for spec in (EARLIEST, LATEST)))
 
     def end(self, partition: Partition) -> int:
         """Return the end of a partition, after the records of open transactions."""
-        return self._offset(partition, OffsetSpec.latest(), IsolationLevel.READ_UNCOMMITTED)
+        return self._offset(partition, LATEST, IsolationLevel.READ_UNCOMMITTED)
 
     def _offset(self, partition: Partition, spec: Any, isolation_level: IsolationLevel) -> int:
         (result,) = self._admin.list_offsets(

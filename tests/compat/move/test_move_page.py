@@ -14,7 +14,9 @@ from typing import NamedTuple
 
 import pytest
 from confluent_kafka import Producer
-from confluent_kafka.admin import AclBinding, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
+from confluent_kafka.admin._acl import AclBinding
+from confluent_kafka.admin._config import AlterConfigOpType, ConfigEntry, ConfigResource
+from confluent_kafka.admin._resource import ResourceType
 
 from ottla import ClientConfig
 from ottla.certificates.certificate_folder import CertificateFolder
