@@ -47,7 +47,7 @@ for line in sys.argv[1:]:
 IMPORTS = """
 import importlib, pkgutil
 
-for package in "app cli client database dead_letters object_store payloads retries testing".split():
+for package in "app cli client database dead_letters object_store payloads retries testing topic_files".split():
     for module in pkgutil.walk_packages(importlib.import_module(f"ottla.{package}").__path__, f"ottla.{package}."):
         # Testcontainers would look for Docker, and the others run chaos tests.
         if not module.name.startswith(("ottla.testing.container", "ottla.cli.chaos.")):
