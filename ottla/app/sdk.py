@@ -156,7 +156,10 @@ class SdkCluster:
             return
         log.warning(
             "%s has %d partitions instead of %d now. Keys have moved: newer records may overtake those that wait in %s",
-            *(like, partitions, current, name),
+            like,
+            partitions,
+            current,
+            name,
         )
         try:
             await self._admin.create_partitions(name, partitions)

@@ -46,7 +46,9 @@ async def report_missing_topics(group: str, topics: Iterable[str], cluster: Clus
                 raise
             log.warning(
                 "group %s waits for topic %s, which does not exist. `ottla topics create %s` creates it",
-                *(group, topic, topic),
+                group,
+                topic,
+                topic,
             )
 
 
@@ -131,8 +133,11 @@ class GroupWorker:
             if joined and not self._stopping.is_set():
                 self.begun.set()
                 await run_until_first_ends(
-                    *(self._poll_until_stopping(), self._commit_regularly(), self._find_ends_regularly()),
-                    *(self._report_waits(), self._raise_failure()),
+                    self._poll_until_stopping(),
+                    self._commit_regularly(),
+                    self._find_ends_regularly(),
+                    self._report_waits(),
+                    self._raise_failure(),
                 )
             if not self._stopping.is_set():
                 # gRPC cancels a call when its connection is closed.

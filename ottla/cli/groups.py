@@ -19,7 +19,7 @@ Groups = Annotated[
 ]
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All groups.")]
 STABLE = "Stable"
-STATES = (*("Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"), *("Stable", "Dead"))
+STATES = ("Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Stable", "Dead")
 CONSUMER_TYPES = ("classic", "consumer")
 TYPES = (*CONSUMER_TYPES, "share")
 

@@ -47,9 +47,16 @@ def _offsets(facts: GroupFacts, *, verbose: bool) -> None:
     more = ["LEADER-EPOCH", "START-OFFSET", "LEADER"] if verbose else []
     _columns(
         [
-            *("GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG"),
+            "GROUP",
+            "TOPIC",
+            "PARTITION",
+            "CURRENT-OFFSET",
+            "LOG-END-OFFSET",
+            "LAG",
             *more,
-            *("CONSUMER-ID", "HOST", "CLIENT-ID"),
+            "CONSUMER-ID",
+            "HOST",
+            "CLIENT-ID",
         ],
         [
             (
@@ -77,8 +84,12 @@ def _start_offsets(facts: GroupFacts, *, verbose: bool) -> None:
         ["GROUP", "TYPE", "TOPIC", "PARTITION", "START-OFFSET", "LOG-END-OFFSET", "LAG", *more, "#MEMBERS"],
         [
             (
-                *(facts.group_id, facts.kind, *partition.where),
-                *(_known(partition.committed), _known(partition.end), partition.lag),
+                facts.group_id,
+                facts.kind,
+                *partition.where,
+                _known(partition.committed),
+                _known(partition.end),
+                partition.lag,
                 *((_known(partition.start), _known(partition.leader)) if verbose else ()),
                 member_counts[partition.where],
             )
@@ -91,7 +102,7 @@ def _members(facts: GroupFacts, *, verbose: bool) -> None:
     epoch = ["PROTOCOL", "EPOCH"] if facts.is_consumer else []
     more = ["ASSIGNMENT", *(["TARGET"] if facts.is_consumer else [])] if verbose else []
     _columns(
-        [*("GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", *epoch), *("#PARTITIONS", *more)],
+        ["GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", *epoch, "#PARTITIONS", *more],
         [
             (
                 facts.group_id,

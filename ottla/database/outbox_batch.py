@@ -69,7 +69,8 @@ class OutboxBatch:
                 self.refused[row.id] = str(error)
                 log.error(
                     "record %d of ottla_outbox was refused and stays there; set its error to NULL to send it again: %s",
-                    *(row.id, error),
+                    row.id,
+                    error,
                 )
 
     def _fits_topic(self, row: Waiting) -> bool:

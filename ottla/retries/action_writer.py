@@ -39,8 +39,11 @@ REFUSED_PAUSE_S = 60.0
 FOLLOWED = FailureReason(message="an earlier record of its key is a dead letter")
 NEVER_RETURNED = FailureReason(message="its process ended each time it was handled")
 _RECORD_ERRORS = {
-    *(ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD),
-    *(ErrorCode.INVALID_TIMESTAMP, ErrorCode.POLICY_VIOLATION),
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+    ErrorCode.INVALID_RECORD,
+    ErrorCode.INVALID_TIMESTAMP,
+    ErrorCode.POLICY_VIOLATION,
 }
 
 
@@ -214,7 +217,9 @@ class ActionWriter:
             logging.ERROR,
             "the record at %d cannot be copied to the %s, so its key waits, and others continue. The copy is tried "
             "again every minute: %s",
-            *(action.offset, "dead letters" if isinstance(action, SendToDeadLetters) else "retry log", error),
+            action.offset,
+            "dead letters" if isinstance(action, SendToDeadLetters) else "retry log",
+            error,
         )
 
     async def _confirm(self, sent: list[tuple[RetryAction, Awaitable[int]]]) -> None:

@@ -123,7 +123,7 @@ class Dispatcher:
         if process is not None:
             self._calls = process.join(self._changed)
         self._engine = RetryEngine(
-            *(self._settings.retry, retry_state, *position, self._settings.limits), *(self._health, self._calls)
+            self._settings.retry, retry_state, *position, self._settings.limits, self._health, self._calls
         )
         partition = ClaimedPartition(self.source, topic_id, self._engine, self.buffered, self._settings.health)
         self._writer = ActionWriter(
@@ -152,7 +152,8 @@ class Dispatcher:
             record = await read_copy(orphan.place, self._retry_log, self._dead_letters)
             log.error(
                 "%s was deleted and recreated: the record that was at %d goes from the retry log to the dead letters",
-                *(self.source.topic, orphan.offset),
+                self.source.topic,
+                orphan.offset,
             )
             await (await self._dead_letters.send_to_dead_letters(self.source, record, ORPHANED, ""))
             mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, orphan.offset, how=Resolution.ORPHANED)
@@ -268,7 +269,9 @@ class Dispatcher:
             log.error(
                 "%s: %d keys have failed in a row, the last one with %s. This is treated as an outage: until a record "
                 "succeeds, one is tried at a time, and attempts do not count. %s",
-                *(self.source, FAILING_KEYS, reason),
+                self.source,
+                FAILING_KEYS,
+                reason,
                 f"`ottla retries list {group}` shows the records, `ottla retries give-up {group}` ends the wait",
             )
         self._writer.release_if_stored(offset)

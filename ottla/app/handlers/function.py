@@ -110,7 +110,8 @@ async def limited(name: str, work: Awaitable[Any], limit_s: float, *, in_thread:
             limit_s,
             log.warning,
             "%s has been running for %g s, its timeout. It runs in a thread, so it cannot be cancelled",
-            *(name, limit_s),
+            name,
+            limit_s,
         )
         try:
             return await work

@@ -77,7 +77,11 @@ class PartitionLease:
             log.error(
                 "%s: the handler of %s-%d has not finished with the record at %d, because %s. The record is handled "
                 "again, so its effect may happen twice",
-                *(self._group, message.topic, message.partition, message.offset, why),
+                self._group,
+                message.topic,
+                message.partition,
+                message.offset,
+                why,
             )
         return bool(late)
 

@@ -56,7 +56,9 @@ class BlockedLoop:
             log.warning(
                 "group %s: the event loop has been blocked for %.0f s by %s. No other handler runs meanwhile: use a "
                 "function without async, which gets a thread, or await asyncio.to_thread(...)",
-                *(self._group, blocked_s, position_of_thread(self._watch.thread_id)),
+                self._group,
+                blocked_s,
+                position_of_thread(self._watch.thread_id),
             )
         if blocked_s > BLOCKED_MAX_S and self._process is not None:
             log.critical(

@@ -31,6 +31,10 @@ class LongCalls:
                 log.warning(
                     "%s has not finished with the record at %d in %s-%d after %d minutes. Later records with its key "
                     "wait. listen(timeout=...) limits a call",
-                    *(handler, message.offset, message.topic, message.partition, LONG_S // 60),
+                    handler,
+                    message.offset,
+                    message.topic,
+                    message.partition,
+                    LONG_S // 60,
                 )
         self._calls = calls

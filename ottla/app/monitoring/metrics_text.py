@@ -15,7 +15,8 @@ _HANDLER_METRICS: list[tuple[str, MetricKind, str, Callable[[HandlerCounts], flo
     ("records_failed_total", COUNTER, "Attempts that raised an exception.", lambda counts: counts.failed),
     ("records_retried_total", COUNTER, "Attempts after the first one of a record.", lambda counts: counts.retried),
     (
-        *("records_given_up_total", COUNTER),
+        "records_given_up_total",
+        COUNTER,
         "Records that went to the dead letters, or to the next retry topic.",
         lambda counts: counts.given_up,
     ),

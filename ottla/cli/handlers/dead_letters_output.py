@@ -27,8 +27,13 @@ def print_list(entries: Sequence[DeadLetterEntry], *, with_status: bool) -> None
         reason = entry.reason
         rows.append(
             [
-                *(entry.number, *status, as_time(entry.died_ms), _place(entry)),
-                *(as_line(key_text(entry.key)), reason.attempts, as_line(reason.exception.rpartition(".")[2]) or "-"),
+                entry.number,
+                *status,
+                as_time(entry.died_ms),
+                _place(entry),
+                as_line(key_text(entry.key)),
+                reason.attempts,
+                as_line(reason.exception.rpartition(".")[2]) or "-",
                 as_line(reason.message),
             ]
         )

@@ -19,14 +19,14 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
         ["NUMBER", "PARTITION", "KEY", "ATTEMPTS", "NEXT", "STATE", "BEHIND", "REASON"],
         [
             (
-                *(
-                    retry.offset,
-                    _partition(retry),
-                    as_line(key_text(retry.key)),
-                    retry.tries.calls,
-                    _next(retry, now_ms),
-                ),
-                *(retry.state, retry.behind, as_line(retry.tries.reason) or "-"),
+                retry.offset,
+                _partition(retry),
+                as_line(key_text(retry.key)),
+                retry.tries.calls,
+                _next(retry, now_ms),
+                retry.state,
+                retry.behind,
+                as_line(retry.tries.reason) or "-",
             )
             for retry in retries
         ],

@@ -42,9 +42,15 @@ def kafka_console_producer(context: typer.Context) -> None:
     for name in ("--producer-property", "--command-property"):
         parser.add_argument(name, dest="producer_property", action="append", metavar="KEY=VALUE")
     for name in (
-        *("--batch-size", "--max-block-ms", "--max-memory-bytes", "--max-partition-memory-bytes"),
-        *("--message-send-max-retries", "--metadata-expiry-ms", "--request-timeout-ms"),
-        *("--retry-backoff-ms", "--socket-buffer-size"),
+        "--batch-size",
+        "--max-block-ms",
+        "--max-memory-bytes",
+        "--max-partition-memory-bytes",
+        "--message-send-max-retries",
+        "--metadata-expiry-ms",
+        "--request-timeout-ms",
+        "--retry-backoff-ms",
+        "--socket-buffer-size",
     ):
         parser.add_argument(name, help=IGNORED)
     parser.add_argument("--line-reader", default=READERS[0], help=f"Only {READERS[0]} is supported.")

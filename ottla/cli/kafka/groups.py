@@ -135,8 +135,15 @@ def _show(facts: Any, args: argparse.Namespace) -> None:
     else:
         _columns(
             (
-                *("GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LOG-END-OFFSET", "LAG"),
-                *("CONSUMER-ID", "HOST", "CLIENT-ID"),
+                "GROUP",
+                "TOPIC",
+                "PARTITION",
+                "CURRENT-OFFSET",
+                "LOG-END-OFFSET",
+                "LAG",
+                "CONSUMER-ID",
+                "HOST",
+                "CLIENT-ID",
             ),
             [
                 (

@@ -25,9 +25,14 @@ def kafka_topics(context: typer.Context) -> None:
     parser.add_argument("--config", action="append", metavar="KEY=VALUE")
     parser.add_argument("--delete-config", action="append", metavar="KEY")
     for flag in (
-        *("under-replicated-partitions", "unavailable-partitions", "under-min-isr-partitions"),
-        *("at-min-isr-partitions", "topics-with-overrides", "exclude-internal"),
-        *("if-exists", "if-not-exists"),
+        "under-replicated-partitions",
+        "unavailable-partitions",
+        "under-min-isr-partitions",
+        "at-min-isr-partitions",
+        "topics-with-overrides",
+        "exclude-internal",
+        "if-exists",
+        "if-not-exists",
     ):
         parser.add_argument(f"--{flag}", action="store_true")
     parser.add_argument("--partition-size-limit-per-response", type=int)

@@ -55,7 +55,8 @@ class ValueDownload:
             log.warning(
                 "the record at offset %d of %s has a claim check for a large value. This consumer returns claim checks "
                 "as they are: set claim.check.url in its configuration to download the values",
-                *(record.offset, topic),
+                record.offset,
+                topic,
             )
 
     async def _download(self, topic: str, record: Record) -> None:

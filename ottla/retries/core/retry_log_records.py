@@ -118,7 +118,12 @@ OPTIONAL = {
 def attempt_mark(kind: RetryRecordType, offset: int, dead_letter: int, tries: Attempts) -> RetryLogRecord:
     """Return a record of the retry log that describes the attempts at a record of the source."""
     return RetryLogRecord(
-        *(kind, -1, offset, dead_letter, tries.calls, tries.due_ms, tries.how),
+        kind,
+        offset=offset,
+        dead_letter=dead_letter,
+        attempts=tries.calls,
+        due_ms=tries.due_ms,
+        how=tries.how,
         excused=tries.excused,
         failed_ms=tries.failed_ms,
         crashes=tries.crashes,

@@ -20,10 +20,20 @@ CHECKED_PER_PARTITION = ("ListOffsets", "OffsetForLeaderEpoch", "DescribeProduce
 CHECKED_BY_HANDLER = ("Metadata", "DescribeTopicPartitions")
 """The handlers filter these lists themselves, because they encode topics in advance or return them in pages."""
 CHECKED_BY_SERVICE = (
-    *("AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"),
-    *("WriteTxnMarkers", "DescribeTransactions", "ListTransactions"),
-    *("ShareGroupHeartbeat", "ShareGroupDescribe", "ShareFetch", "ShareAcknowledge"),
-    *("DescribeShareGroupOffsets", "AlterShareGroupOffsets", "DeleteShareGroupOffsets"),
+    "AddPartitionsToTxn",
+    "AddOffsetsToTxn",
+    "TxnOffsetCommit",
+    "EndTxn",
+    "WriteTxnMarkers",
+    "DescribeTransactions",
+    "ListTransactions",
+    "ShareGroupHeartbeat",
+    "ShareGroupDescribe",
+    "ShareFetch",
+    "ShareAcknowledge",
+    "DescribeShareGroupOffsets",
+    "AlterShareGroupOffsets",
+    "DeleteShareGroupOffsets",
 )
 """The services check these requests, once for all listeners."""
 
