@@ -13,8 +13,7 @@ from ottla.cluster.console.lab.lab_network import LabNetwork
 from ottla.cluster.console.lab.own_faults import LabProcess
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
-from ottla.cluster.listeners.grpc.admin import GrpcAdmin
-from ottla.cluster.listeners.grpc.backups import BackupServices
+from ottla.cluster.listeners.grpc.admin import BackupServices, GrpcAdmin, TransactionServices
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
@@ -28,7 +27,6 @@ from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory, choose_server
-from ottla.cluster.listeners.grpc.transaction_admin import TransactionServices
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener

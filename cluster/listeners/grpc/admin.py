@@ -1,37 +1,79 @@
 """AdminService of ottla.v1: translates between protobuf and the services, which contain the logic."""
 
+import asyncio
 from collections.abc import Callable
-from itertools import islice
+from itertools import groupby, islice
+from typing import Any, NamedTuple, TypeVar
+from uuid import UUID
 
+import grpc.aio
+
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.listeners.grpc import access, configs
 from ottla.cluster.listeners.grpc import metadata as grpc_metadata
-from ottla.cluster.listeners.grpc.backups import BackupServices, GrpcBackups
-from ottla.cluster.listeners.grpc.configs import Context
+from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX
+from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
-from ottla.cluster.listeners.grpc.transaction_admin import TransactionServices
 from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.object_storage.keys import RestorePoint
+from ottla.cluster.object_storage.messages import Restore, StorageReply
+from ottla.cluster.object_storage.service import ObjectStorageService, PartitionLoss
 from ottla.cluster.repair.repairs import DamageReport
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.security.audit.changes import UNCONFIRMED
+from ottla.cluster.security.audit.events import AuditEvent, AuditKind
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.request_access import THE_CLUSTER
+from ottla.cluster.security.authorization.requirements import STORE_CHANGE
+from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
-from ottla.cluster.services.scram_users import ScramUserService
+from ottla.cluster.services.scram_users import RequestedCredential, ScramUserService
+from ottla.cluster.services.transactions.admin import TransactionAdminService
+from ottla.cluster.services.transactions.open_transactions import OpenTransaction, OpenTransactionService
+from ottla.cluster.transactions.records import TransactionMetadata
+from ottla.cluster.transactions.requests import AbortTransaction
+from ottla.common.clock import Clock
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import replies, requests
 from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.topic_names import MAX_NAME_LENGTH
+from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.stray_logs import StrayLog
 from ottla.v1 import admin_pb2 as pb
-from ottla.v1 import common_pb2
+from ottla.v1 import admin_pb2_grpc, common_pb2
 
+Context = grpc.aio.ServicerContext[Any, Any]
+ReplyT = TypeVar("ReplyT")
 DAMAGED_RANGES_MAX = 1000
+DEFAULT_TIMEOUT_S, MAX_TIMEOUT_S = 60.0, 3600.0
+RESPONSE_RESERVE_S = 3.0
+PROBLEMS_MAX, LOSSES_MAX, TOPICS_MAX = 10, 100, 100
 
 
-class GrpcAdmin(GrpcBackups):
+class TransactionServices(NamedTuple):
+    """What the methods for transactions need."""
+
+    ids: TransactionAdminService
+    partitions: OpenTransactionService
+    clock: Clock
+
+
+class BackupServices(NamedTuple):
+    """What the methods for backups need."""
+
+    storage: ObjectStorageService
+    authorizer: Authorizer
+
+
+class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
     """Serves AdminService on one listener."""
 
     def __init__(
@@ -49,7 +91,11 @@ class GrpcAdmin(GrpcBackups):
         backups: BackupServices,
         reached_share_limits: Callable[[], list[str]],
     ) -> None:
-        super().__init__(listener, admin, quotas, acls, users)
+        self._listener = listener
+        self._admin = admin
+        self._quotas = quotas
+        self._acls = acls
+        self._users = users
         self._transactions = transactions
         self._backups = backups
         self._reached_share_limits = reached_share_limits
@@ -57,6 +103,16 @@ class GrpcAdmin(GrpcBackups):
         self._node_id = node_id
         self._quorum = quorum
         self._delete_records = delete_records
+
+    def _caller(self, context: Context) -> Caller:
+        return caller_of(context, self._listener)
+
+    async def _change(self, request: requests.ControllerRequest, kind: type[ReplyT], context: Context) -> ReplyT:
+        reply = await or_abort(self._admin.change(self._caller(context), request, context.time_remaining()), context)
+        assert isinstance(reply, kind), reply
+        return reply
+
+    # The cluster, topics and partitions.
 
     async def DescribeCluster(
         self, _request: pb.DescribeClusterRequest, _context: Context
@@ -187,6 +243,8 @@ class GrpcAdmin(GrpcBackups):
                 )
         return response
 
+    # The data directory of this node.
+
     async def DescribeLogDirs(self, request: pb.DescribeLogDirsRequest, context: Context) -> pb.DescribeLogDirsResponse:
         """Describe this node's data directory with its replicas and stray logs."""
         replicas = self._log_dir.replicas(frozenset(request.topics) or None)
@@ -237,6 +295,8 @@ class GrpcAdmin(GrpcBackups):
         """Delete a stray log with its records."""
         await or_abort(self._log_dir.delete_stray_log(self._caller(context), request.folder), context)
         return pb.DeleteStrayLogResponse()
+
+    # The metadata quorum and its nodes.
 
     async def UnregisterBroker(
         self, request: pb.UnregisterBrokerRequest, context: Context
@@ -301,6 +361,384 @@ class GrpcAdmin(GrpcBackups):
         change = requests.UpdateMetadataLevel(level=request.level)
         reply = await self._change(change, replies.MetadataLevelUpdated, context)
         return pb.UpdateMetadataLevelResponse(level=reply.level)
+
+    # Settings and client quotas.
+
+    async def DescribeConfigs(
+        self, request: pb.DescribeConfigsRequest, _context: Context
+    ) -> pb.DescribeConfigsResponse:
+        """Describe the settings of resources with their sources."""
+        response = pb.DescribeConfigsResponse()
+        await self._admin.refresh_topics(
+            resource.name for resource in request.resources if resource.type == pb.RESOURCE_TYPE_TOPIC
+        )
+        for resource in request.resources:
+            response.resources.append(self._described(resource))
+            # Each resource takes a third of a millisecond, and a cluster may have thousands.
+            await asyncio.sleep(0)
+        return response
+
+    async def AlterConfigs(self, request: pb.AlterConfigsRequest, context: Context) -> pb.AlterConfigsResponse:
+        """Change settings, with a separate result for each resource."""
+        try:
+            changes = await map_in_pieces(request.changes, configs.config_change)
+        except OttlaError as error:
+            await abort(context, error)
+        change = requests.AlterConfigs(changes=tuple(changes), validate_only=request.validate_only)
+        reply = await self._change(change, replies.ConfigsAltered, context)
+        outcomes = zip(request.changes, reply.changes, strict=True)
+        return pb.AlterConfigsResponse(resources=await map_in_pieces(outcomes, configs.altered_configs))
+
+    async def ListConfigResources(
+        self, request: pb.ListConfigResourcesRequest, context: Context
+    ) -> pb.ListConfigResourcesResponse:
+        """List the configurable resources of the requested types."""
+        try:
+            resources = [
+                pb.ConfigResource(type=kind, name=name)
+                for kind in dict.fromkeys(request.types)
+                for name in self._admin.config_resources(configs.resource_kind(kind))
+            ]
+        except OttlaError as error:
+            await abort(context, error)
+        return pb.ListConfigResourcesResponse(resources=resources)
+
+    async def DescribeClientQuotas(
+        self, request: pb.DescribeClientQuotasRequest, context: Context
+    ) -> pb.DescribeClientQuotasResponse:
+        """Describe the quotas that match a filter."""
+        try:
+            components = await map_in_pieces(request.components, configs.quota_filter)
+            quotas = self._quotas.describe(components, strict=request.strict)
+        except OttlaError as error:
+            await abort(context, error)
+        return pb.DescribeClientQuotasResponse(quotas=await map_in_pieces(quotas.items(), configs.quota_message))
+
+    async def AlterClientQuotas(
+        self, request: pb.AlterClientQuotasRequest, context: Context
+    ) -> pb.AlterClientQuotasResponse:
+        """Change client quotas, with a separate result for each entity."""
+        work = self._quotas.alter(
+            self._caller(context),
+            await map_in_pieces(request.changes, configs.quota_alteration),
+            validate_only=request.validate_only,
+            time_left_s=context.time_remaining(),
+        )
+        outcomes = await or_abort(work, context)
+        changed = zip(request.changes, outcomes, strict=True)
+        return pb.AlterClientQuotasResponse(quotas=await map_in_pieces(changed, configs.altered_quota))
+
+    def _described(self, resource: pb.ConfigResource) -> pb.DescribedConfigs:
+        try:
+            values = self._admin.configs(configs.config_resource(resource))
+        except OttlaError as error:
+            return pb.DescribedConfigs(resource=resource, error=to_proto(error))
+        return pb.DescribedConfigs(resource=resource, entries=[configs.config_entry(value) for value in values])
+
+    # ACLs and users.
+
+    async def DescribeAcls(self, request: pb.DescribeAclsRequest, context: Context) -> pb.DescribeAclsResponse:
+        """List the ACLs that match a filter."""
+        response, yield_budget = pb.DescribeAclsResponse(), YieldBudget()
+        for acl in await or_abort(self._acls.describe_acls(access.acl_filter(request.filter)), context):
+            await yield_budget.pause()
+            response.acls.append(access.acl_message(acl))
+        return response
+
+    async def CreateAcls(self, request: pb.CreateAclsRequest, context: Context) -> pb.CreateAclsResponse:
+        """Create ACLs; none if one of them is invalid."""
+        try:
+            self._acls.require_authorizer()
+            acls = await map_in_pieces(request.acls, access.new_acl)
+            await self._acls.create_acls(self._caller(context), acls, context.time_remaining())
+        except OttlaError as error:
+            await abort(context, error)
+        return pb.CreateAclsResponse()
+
+    async def DeleteAcls(self, request: pb.DeleteAclsRequest, context: Context) -> pb.DeleteAclsResponse:
+        """Delete the ACLs that match any of the filters; none if one of these is invalid."""
+        try:
+            filters = await map_in_pieces(request.filters, access.checked_filter)
+            deleted = await self._acls.delete_acls(self._caller(context), filters, context.time_remaining())
+        except OttlaError as error:
+            await abort(context, error)
+        response, yield_budget = pb.DeleteAclsResponse(), YieldBudget()
+        for acl in dict.fromkeys(acl for acls in deleted for acl in acls):
+            await yield_budget.pause()
+            response.acls.append(access.acl_message(acl))
+        return response
+
+    async def ExplainAccess(self, request: pb.ExplainAccessRequest, context: Context) -> pb.ExplainAccessResponse:
+        """Return whether this node allows an operation, and why."""
+        try:
+            self._acls.require_authorizer()
+            decision, related = await self._acls.explain_access(access.question(request))
+        except OttlaError as error:
+            await abort(context, error)
+        return pb.ExplainAccessResponse(
+            allowed=decision.allowed,
+            reason=decision.reason,
+            acl=None if decision.acl is None else access.acl_message(decision.acl),
+            related=map(access.acl_message, related),
+        )
+
+    async def DescribeUserScramCredentials(
+        self, request: pb.DescribeUserScramCredentialsRequest, context: Context
+    ) -> pb.DescribeUserScramCredentialsResponse:
+        """List users with their mechanisms."""
+        users = await or_abort(self._users.describe_users(request.users), context)
+        return pb.DescribeUserScramCredentialsResponse(users=await map_in_pieces(users, access.user_message))
+
+    async def AlterUserScramCredentials(
+        self, request: pb.AlterUserScramCredentialsRequest, context: Context
+    ) -> pb.AlterUserScramCredentialsResponse:
+        """Set and delete credentials, with a separate result for each user."""
+        credentials = [RequestedCredential(deletion.user, deletion.mechanism) for deletion in request.deletions]
+        credentials += await map_in_pieces(
+            request.upsertions,
+            lambda upsertion: RequestedCredential(
+                upsertion.user, upsertion.mechanism, upsertion.iterations, upsertion.salt, upsertion.salted_password
+            ),
+        )
+        altering = self._users.alter_users(self._caller(context), credentials, context.time_remaining())
+        outcomes = await or_abort(altering, context)
+        return pb.AlterUserScramCredentialsResponse(
+            users=[pb.AlteredScramUser(name=name, error=of_refusal(refusal)) for name, refusal in outcomes.items()]
+        )
+
+    # Transactions.
+
+    async def ListTransactions(
+        self, _request: pb.ListTransactionsRequest, context: Context
+    ) -> pb.ListTransactionsResponse:
+        """List the transactional ids that this node coordinates."""
+        listed = await or_abort(self._transactions.ids.list_transactions(self._caller(context)), context)
+        response = pb.ListTransactionsResponse()
+        async for name, metadata in in_slices(listed.items()):
+            response.transactions.append(self._transaction_message(name, metadata))
+        return response
+
+    async def DescribeTransaction(
+        self, request: pb.DescribeTransactionRequest, context: Context
+    ) -> pb.DescribeTransactionResponse:
+        """Describe a transactional id with the partitions of its open transaction."""
+        name = request.transactional_id
+        metadata = await or_abort(self._transactions.ids.describe_transaction(self._caller(context), name), context)
+        response = pb.DescribeTransactionResponse(transaction=self._transaction_message(name, metadata))
+        async for topic, index in in_slices(metadata.partitions):
+            response.transaction.partitions.add(topic=topic, partition=index)
+        return response
+
+    def _transaction_message(self, name: str, metadata: TransactionMetadata) -> pb.DescribedTransaction:
+        return pb.DescribedTransaction(
+            transactional_id=name,
+            state=metadata.state.label,
+            producer_id=metadata.producer.producer_id,
+            producer_epoch=metadata.producer.epoch,
+            timeout_ms=metadata.timeout_ms,
+            start_ms=metadata.start_ms,
+            age_ms=metadata.age_ms(self._transactions.clock.wall_ms()),
+        )
+
+    async def AbortTransaction(
+        self, request: pb.AbortTransactionRequest, context: Context
+    ) -> pb.AbortTransactionResponse:
+        """Abort a transaction through its coordinator."""
+        producer = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
+        abort = AbortTransaction(request.transactional_id, producer, request.start_ms)
+        await or_abort(self._transactions.ids.abort_transaction(self._caller(context), abort), context)
+        return pb.AbortTransactionResponse()
+
+    async def FindHangingTransactions(
+        self, _request: pb.FindHangingTransactionsRequest, context: Context
+    ) -> pb.FindHangingTransactionsResponse:
+        """Check the partitions that this node leads."""
+        hanging = await or_abort(self._transactions.partitions.find_hanging(self._caller(context)), context)
+        return pb.FindHangingTransactionsResponse(
+            transactions=[_open(transaction) async for transaction in in_slices(hanging)]
+        )
+
+    async def AbortHangingTransaction(
+        self, request: pb.AbortHangingTransactionRequest, context: Context
+    ) -> pb.AbortHangingTransactionResponse:
+        """Abort a hanging transaction in a partition that this node leads."""
+        position = request.topic, request.partition, request.start_offset
+        await or_abort(self._transactions.partitions.abort_if_hanging(self._caller(context), *position), context)
+        return pb.AbortHangingTransactionResponse()
+
+    async def DescribeGroupPositions(
+        self, request: pb.DescribeGroupPositionsRequest, context: Context
+    ) -> pb.DescribeGroupPositionsResponse:
+        """Tell what follows a group's offsets."""
+        offsets = {
+            (position.topic, position.partition): position.offset async for position in in_slices(request.positions)
+        }
+        describing = self._transactions.partitions.describe_positions(self._caller(context), request.group_id, offsets)
+        response = pb.DescribeGroupPositionsResponse()
+        async for (topic, index), (offset, transaction) in in_slices((await or_abort(describing, context)).items()):
+            waits_for = None if transaction is None else _open(transaction)
+            response.positions.add(topic=topic, partition=index, next_record_offset=offset, waits_for=waits_for)
+        return response
+
+    # Backups and restores.
+
+    async def DescribeBackup(self, _request: pb.DescribeBackupRequest, context: Context) -> pb.DescribeBackupResponse:
+        """Return the state of the backup. Unless it is stale, it includes every restore that has been answered."""
+        is_current = await self._admin.catch_up()
+        status = await self._backups.storage.status()
+        response = pb.DescribeBackupResponse(
+            enabled=bool(status.url),
+            interval_ms=status.interval_ms,
+            restore_point_ms=status.restore_point_ms,
+            listed_ms=status.listed_ms,
+            overdue=self._backups.storage.restore_point_age().is_overdue,
+            remote_bytes=status.remote_bytes,
+            depends_on_source=bool(status.sources),
+            source_bytes=status.source_bytes,
+            downloading_partitions=status.downloading_partitions,
+            stale=not is_current,
+        )
+        if status.download_bytes:
+            response.download_bytes = max(status.download_bytes - await self._backups.storage.downloaded_bytes(), 0)
+        store_only = await self._backups.storage.store_only_topics()
+        response.store_only_topic_count = len(store_only)
+        losses = [loss for loss in status.losses if loss.needs_operator]
+        response.loss_count = len(losses)
+        problems = [*map(str, (losses or status.losses)[:PROBLEMS_MAX]), *status.problems]
+        if (more := len(losses or status.losses) - PROBLEMS_MAX) > 0:
+            problems.append(f"there are {more} more losses")
+        problems += await self._backups.storage.problems()
+        if self._may_see_stores(context):
+            response.url = status.url
+            response.sources.extend(status.sources)
+            response.store_only_topics.extend(store_only[:TOPICS_MAX])
+            response.problems.extend(problems)
+            response.losses.extend(map(_remote_loss, losses[:LOSSES_MAX]))
+        elif problems:
+            response.problems.append("the backup has problems, which a client with ALTER on the cluster can see")
+        return response
+
+    async def AcceptRemoteLoss(
+        self, request: pb.AcceptRemoteLossRequest, context: Context
+    ) -> pb.AcceptRemoteLossResponse:
+        """Give up records that are lost in the store."""
+        await or_abort(self._admin.confirm_acls(), context)
+        await self._admin.catch_up()
+        loss, storage = request.loss, self._backups.storage
+        identity = TopicIdPartition(await _topic_id(context, loss.topic_id), loss.partition)
+        offsets = range(loss.first_offset, loss.last_offset + 1) if loss.HasField("first_offset") else None
+        accepted = await or_abort(storage.accept_loss(identity, offsets), context)
+        extent = f"{loss.first_offset}-{loss.last_offset}" if offsets else "unknown"
+        resource = f"remote records:{accepted.topic}-{loss.partition}:{extent}"
+        storage.on_audit_event.run(
+            AuditEvent.of_caller(AuditKind.RECORDS_DELETED, self._caller(context), resource=resource)
+        )
+        return pb.AcceptRemoteLossResponse()
+
+    async def ListRestorePoints(
+        self, request: pb.ListRestorePointsRequest, context: Context
+    ) -> pb.ListRestorePointsResponse:
+        """List the newest restore points in a store."""
+        url = await self._checked_url(context, request.url, request.topic)
+        catalog = self._backups.storage.runtime.catalog
+        stored = await or_abort(catalog.restore_points(url), context)
+        points = [
+            point
+            async for point in in_slices(stored)
+            if request.cluster_id in ("", point.cluster_id)
+            and (not request.HasField("at_ms") or point.time_ms <= request.at_ms)
+        ]
+        if request.topic:
+            topics, errors = await or_abort(catalog.topics_named(url, points, request.topic), context)
+            if errors:
+                error = next(iter(errors.values()))
+                await abort(context, InvalidRequestError(f"{error}: delete this object, or give a time with --at"))
+            listed = [
+                _restore_point(point._replace(topics=1, partitions=topic.partitions, size_bytes=topic.size_bytes))
+                for point, topic in topics.items()
+            ]
+            for message, point, topic in zip(listed, topics, topics.values(), strict=True):
+                message.key, message.topic_id = point.key, str(topic.topic_id)
+                message.damaged = bool(await or_abort(catalog.known_losses(url, point, request.topic), context))
+            return pb.ListRestorePointsResponse(restore_points=listed)
+        damaged = set[RestorePoint]()
+        for _, of_cluster in groupby(points[-ENTRIES_MAX:], key=lambda point: point.cluster_id):
+            damaged |= await or_abort(catalog.damaged_points(url, list(of_cluster)), context)
+        newest = [_restore_point(point, damaged=point in damaged) async for point in in_slices(points[-ENTRIES_MAX:])]
+        return pb.ListRestorePointsResponse(restore_points=newest, omitted=len(points) - len(newest))
+
+    async def CreateRestorePoint(
+        self, _request: pb.CreateRestorePointRequest, context: Context
+    ) -> pb.CreateRestorePointResponse:
+        """Write a restore point now."""
+        await or_abort(self._admin.confirm_acls(), context)
+        await self._admin.catch_up()
+        try:
+            reply = await self._backups.storage.create_restore_point(_timeout_s(context))
+        except OttlaError as error:
+            return pb.CreateRestorePointResponse(error=to_proto(error))
+        return pb.CreateRestorePointResponse(restore_point=_replied_point(reply))
+
+    async def VerifyRestorePoint(
+        self, request: pb.VerifyRestorePointRequest, context: Context
+    ) -> pb.VerifyRestorePointResponse:
+        """Read the next part of a restore point back."""
+        url = await self._checked_url(context, request.url, request.key)
+        position = request.position.partitions, request.position.offset
+        part = await or_abort(self._backups.storage.runtime.verifier.verify(url, request.key, position), context)
+        response = pb.VerifyRestorePointResponse(size_bytes=part.size_bytes, problems=part.problems)
+        if part.position is not None:
+            response.position.partitions, response.position.offset = part.position
+        return response
+
+    async def Restore(self, request: pb.RestoreRequest, context: Context) -> pb.RestoreResponse:
+        """Restore the metadata of a cluster or of one topic."""
+        topic, new_name, storage = request.topic, request.new_name, self._backups.storage
+        url = await self._checked_url(context, request.url, request.cluster_id, topic, new_name)
+        at_ms = request.at_ms if request.HasField("at_ms") else None
+        topic_id = await _topic_id(context, request.topic_id) if request.topic_id else None
+        partial = request.partial if request.HasField("partial") else None
+        restore = Restore(
+            request.url,
+            request.cluster_id,
+            at_ms,
+            topic,
+            new_name,
+            request.validate_only,
+            topic_id,
+            partial,
+            request.keep_in_store,
+        )
+        caller, resource = self._caller(context), f"topic:{new_name or topic}" if topic else "cluster:"
+        origin = f"{topic or 'everything'} from {url}"
+        # A restore that fails or is cancelled may have been carried out in part.
+        detail = UNCONFIRMED + origin
+        try:
+            reply = await or_abort(storage.restore(restore, _timeout_s(context)), context)
+            assert reply.restore_point is not None
+            detail = f"{origin}/{reply.restore_point.key}"
+        finally:
+            if not request.validate_only:
+                event = AuditEvent.of_caller(AuditKind.RESTORE, caller, resource=resource, detail=detail)
+                storage.on_audit_event.run(event)
+        await self._admin.catch_up()
+        return pb.RestoreResponse(restore_point=_replied_point(reply), notes=reply.notes)
+
+    async def _checked_url(self, context: Context, url: str, *names: str) -> str:
+        """Return the store of a request. End the call if the request is invalid or the caller's right is in doubt."""
+        # Errors repeat names, and must fit into a call's trailers.
+        if (length := max(map(len, names), default=0)) > MAX_NAME_LENGTH:
+            reason = f"a name in the request has {length} characters: the maximum is {MAX_NAME_LENGTH}"
+            await abort(context, InvalidRequestError(reason))
+        try:
+            await self._admin.confirm_acls()
+            return self._backups.storage.runtime.catalog.checked_url(url)
+        except OttlaError as error:
+            await abort(context, error)
+
+    def _may_see_stores(self, context: Context) -> bool:
+        """Return whether the caller may see URLs, and errors that name objects and topics."""
+        return self._backups.authorizer.allows(self._caller(context), STORE_CHANGE, *THE_CLUSTER)
 
 
 def _new_topic(topic: pb.NewTopic) -> requests.NewTopic:
@@ -393,3 +831,55 @@ def _stray_log(stray: StrayLog) -> pb.StrayLog:
 
 def _reassigned(result: replies.AlteredReassignment) -> pb.AlteredReassignment:
     return pb.AlteredReassignment(topic=result.topic, partition=result.partition, error=of_refusal(result.refusal))
+
+
+def _open(transaction: OpenTransaction) -> pb.OpenTransaction:
+    return pb.OpenTransaction(
+        topic=transaction.key.topic,
+        partition=transaction.key.partition,
+        start_offset=transaction.first_offset,
+        producer_id=transaction.key.producer_id if transaction.shows_producer else -1,
+        transactional_id=transaction.transactional_id,
+        age_ms=transaction.age_ms,
+        hanging=transaction.is_hanging,
+    )
+
+
+def _timeout_s(context: Context) -> float:
+    """Stay below the caller's timeout, so that it still receives the reason for a failure."""
+    left_s = min(context.time_remaining() or DEFAULT_TIMEOUT_S, MAX_TIMEOUT_S)
+    return max(left_s - RESPONSE_RESERVE_S, left_s / 2)
+
+
+def _replied_point(reply: StorageReply) -> pb.RestorePoint:
+    assert reply.restore_point is not None
+    return _restore_point(reply.restore_point, damaged=reply.is_damaged)
+
+
+def _restore_point(point: RestorePoint, *, damaged: bool = False) -> pb.RestorePoint:
+    return pb.RestorePoint(
+        key=point.key,
+        cluster_id=point.cluster_id,
+        time_ms=point.time_ms,
+        topics=point.topics,
+        partitions=point.partitions,
+        size_bytes=point.size_bytes,
+        sequence=point.sequence,
+        incomplete_partitions=point.incomplete_partitions,
+        damaged=damaged,
+    )
+
+
+def _remote_loss(loss: PartitionLoss) -> pb.RemoteLoss:
+    topic_id, partition = loss.identity
+    message = pb.RemoteLoss(topic=loss.topic, topic_id=str(topic_id), partition=partition, description=str(loss))
+    if loss.loss is not None:
+        message.first_offset, message.last_offset = loss.loss.start_offset, loss.loss.end_offset - 1
+    return message
+
+
+async def _topic_id(context: Context, text: str) -> UUID:
+    try:
+        return UUID(text)
+    except ValueError:
+        await abort(context, InvalidRequestError(f"{text[:50]!r} is not a topic id: take one from the list"))

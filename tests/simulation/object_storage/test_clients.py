@@ -18,7 +18,7 @@ from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.records import TopicPartition
 from ottla.cluster.console.events.record_texts import HIDDEN, RecordTexts
 from ottla.cluster.counters import NodeCounters
-from ottla.cluster.listeners.grpc import backups
+from ottla.cluster.listeners.grpc import admin as grpc_admin
 from ottla.cluster.messaging.consumers import lost_records
 from ottla.cluster.metrics.backup_names import backup_families
 from ottla.cluster.node.node_survey import NodeSurvey
@@ -220,7 +220,7 @@ async def test_a_group_behind_the_local_log_has_a_lag_in_seconds() -> None:
 async def test_restore_points_are_listed_and_verified_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verification, "PART_S", 0)
     monkeypatch.setattr(chain_store, "WINDOW_CHUNKS", 2)
-    monkeypatch.setattr(backups, "ENTRIES_MAX", 1)
+    monkeypatch.setattr(grpc_admin, "ENTRIES_MAX", 1)
     async with with_remote_records() as (cluster, admin):
         first, second = await admin.create_restore_point(), await admin.create_restore_point()
         cluster.stores.objects[f"{URL}/restore-points/forged/1-{'9' * 20}-1-1-1-0-{'0' * 16}"] = b"", 0
