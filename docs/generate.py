@@ -5,6 +5,7 @@ import re
 import sys
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,6 @@ import msgspec
 
 from docs import messages, openapi
 from ottla.cluster.security.authorization.requirements import REQUIRED
-from ottla.cluster.settings.login_settings import LoginSettings
 from ottla.cluster.settings.node_config import NOT_KEYS, NodeConfig
 from ottla.cluster.settings.sources import environment_name
 from ottla.kraft.metadata.config_definitions import (
@@ -165,7 +165,9 @@ def _refused_table(refused: Iterable[RefusedKeys]) -> str:
 
 
 def _node_rows() -> Iterator[Sequence[str]]:
-    patterns, security = _patterns(), definitions(LoginSettings)
+    patterns = _patterns()
+    # The settings for TLS and logins come first in the struct, and last in the table.
+    security = set(takewhile(lambda key: key != "node.id", definitions(NodeConfig)))
     for key, each in sorted(definitions(NodeConfig).items(), key=lambda item: item[0] in security):
         if key in NOT_KEYS:
             continue

@@ -12,13 +12,12 @@ import msgspec
 from msgspec import Meta
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.security.tls.tls_settings import SECRET_TEXT
+from ottla.cluster.security.tls.tls_settings import SECRET_TEXT, TlsSettings
 from ottla.cluster.settings.data_directory import is_translated, refuse_kafka_data
 from ottla.cluster.settings.kafka_spellings import converted_value, resolve_spellings
 from ottla.cluster.settings.kafka_translation import Translation, describes_kafka_node, translate
 from ottla.cluster.settings.kafka_variables import DEFAULT_LOG_DIR, with_kafka_variables
 from ottla.cluster.settings.listener_overrides import LISTENER_KEYS, replaced_by, split_override
-from ottla.cluster.settings.login_settings import LoginSettings
 from ottla.cluster.settings.masking_rules import parse_masking_rules
 from ottla.cluster.settings.sources import (
     ENVIRONMENT,
@@ -42,11 +41,114 @@ NODES_FOLDER = "nodes"
 """The folder in `log.dir` with the data directories of the host's additional nodes."""
 
 
-class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
+class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
     """The configuration of one node. Durations are in milliseconds and sizes in bytes, as in Kafka's keys.
 
     A setting of type `Secret` is never shown.
     """
+
+    # Logins, the first administrator and the audit log.
+
+    sasl_enabled_mechanisms: Annotated[
+        str,
+        Meta(
+            description="Comma-separated [mechanisms](../guides/authentication.md) of SASL listeners: SCRAM-SHA-256, "
+            "SCRAM-SHA-512, PLAIN, OAUTHBEARER. Empty: both SCRAM mechanisms, PLAIN on SASL_SSL, and OAUTHBEARER if a "
+            "JWKS is set. On gRPC and HTTP, SCRAM or PLAIN enables Basic auth, and OAUTHBEARER enables Bearer."
+        ),
+    ] = ""
+    sasl_server_max_receive_size: Annotated[
+        int,
+        Meta(
+            ge=1024,
+            le=1 << 20,
+            description="The largest request of a Kafka client before its login. Kafka's default is 524288.",
+        ),
+    ] = 32 << 10
+    sasl_server_login_timeout_ms: Annotated[
+        int, Meta(ge=10, description="A Kafka or gRPC client without a login after this time is disconnected.")
+    ] = 10_000
+    connections_max_reauth_ms: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=2**53,
+            description="A Kafka client must log in again within this time (KIP-368), or it is disconnected. With 0, "
+            "only the expiry of its token ends a session.",
+        ),
+    ] = 0
+    connection_failed_authentication_delay_ms: Annotated[
+        int, Meta(ge=0, le=2**31 - 1, description="A failed login is answered this long after its check began.")
+    ] = 100
+    max_failed_logins_per_ip: Annotated[
+        int,
+        Meta(
+            ge=1,
+            description="How many logins from one address may fail per second, over all listeners. Above that, the "
+            "logins of that address wait.",
+        ),
+    ] = 20
+    sasl_oauthbearer_jwks_endpoint_url: Annotated[
+        str, Meta(description="The public keys of the identity provider: an `https://` or `file:///` URL of a JWKS.")
+    ] = ""
+    sasl_oauthbearer_expected_issuer: Annotated[
+        str, Meta(description="The `iss` claim that tokens must have. Required with a JWKS.")
+    ] = ""
+    sasl_oauthbearer_expected_audience: Annotated[
+        str, Meta(description="Comma-separated values, one of which must be in the `aud` claim. Required with a JWKS.")
+    ] = ""
+    sasl_oauthbearer_sub_claim_name: Annotated[str, Meta(description="The claim that has the user's name.")] = "sub"
+    sasl_oauthbearer_clock_skew_seconds: Annotated[
+        int, Meta(ge=0, le=3600, description="How far the clocks of the node and of the provider may differ.")
+    ] = 30
+    sasl_oauthbearer_jwks_endpoint_refresh_ms: Annotated[
+        int, Meta(ge=10, description="How often the JWKS is read. A removed key works for at most this long.")
+    ] = 3_600_000
+    sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms: Annotated[
+        int, Meta(ge=10, description="How long a node waits to reread the JWKS after a failure or an unknown key id.")
+    ] = 10_000
+    first_admin_name: Annotated[
+        str,
+        Meta(
+            pattern=r"^[^:\x00-\x1f]{1,255}$",
+            description="The name of the [first user](../guides/authentication.md#the-first-administrator). Add it to "
+            "`super.users`, too.",
+        ),
+    ] = "admin"
+    first_admin_password: Annotated[
+        Secret,
+        Meta(
+            title=SECRET_TEXT, description="The first user's password. It is ignored once the cluster has had a user."
+        ),
+    ] = Secret()
+    first_admin_password_location: Annotated[
+        str, Meta(description="A file with that password. It is read only if the cluster has never had a user.")
+    ] = ""
+    allow_security_removal: Annotated[
+        bool,
+        Meta(
+            description="Whether a node that last ran with logins or an authorizer may "
+            "[start without them](../guides/authentication.md#removing-logins-or-the-authorizer). Set it for one start."
+        ),
+    ] = False
+    audit_log_destination: Annotated[
+        str,
+        Meta(
+            pattern="^(auto|file|topic|none)$",
+            description="Where the [audit log](../guides/authentication.md#audit-log) goes. "
+            "`topic` is `__audit_log`. `auto` is "
+            "`file` on a node with TLS, SASL or an authorizer, and `none` otherwise.",
+        ),
+    ] = "auto"
+    audit_log_location: Annotated[
+        str, Meta(description="The file of the audit log. Empty: `audit/audit.log` in the data directory.")
+    ] = ""
+    audit_log_max_bytes: Annotated[
+        int, Meta(ge=4096, description="The size at which that file is renamed and a new one begins.")
+    ] = 32 << 20
+    audit_log_kept_files: Annotated[int, Meta(ge=1, le=1000, description="How many renamed files are kept.")] = 4
+
+    # The node and its cluster.
 
     node_id: Annotated[
         int,
@@ -196,6 +298,9 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     controlled_shutdown_timeout_ms: Annotated[
         int, Meta(ge=0, description="How long a stopping broker waits for its leaderships to move.")
     ] = 10_000
+
+    # Limits for requests and connections.
+
     socket_request_max_bytes: Annotated[
         int, Meta(ge=1024, le=2**31 - 1, description="The largest request that a Kafka client may send.")
     ] = 100 << 20
@@ -260,6 +365,9 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "with the consumer's queued.max.messages.kbytes.",
         ),
     ] = 120_000_000
+
+    # HTTP and the console.
+
     http_allowed_hosts: Annotated[
         str,
         Meta(
@@ -307,6 +415,9 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "set it in production. `ottla local` sets it, except with `--secure`."
         ),
     ] = False
+
+    # Authorization.
+
     authorizer_class_name: Annotated[
         str,
         Meta(
@@ -327,6 +438,9 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     allow_everyone_if_no_acl_found: Annotated[
         bool, Meta(description="Whether a resource without any ACL is open to every client.")
     ] = False
+
+    # Metrics and logging.
+
     metrics_names: Annotated[
         str,
         Meta(
@@ -349,6 +463,9 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     log_format: Annotated[
         str, Meta(pattern="^(text|json)$", description="The format of log lines: readable text, or JSON for programs.")
     ] = "text"
+
+    # Not settings themselves (NOT_KEYS).
+
     static: dict[str, str] = msgspec.field(default_factory=dict)
     formation_defaults: dict[str, str] = msgspec.field(default_factory=dict)
     """Broker keys that apply only if this node forms the cluster."""

@@ -5,13 +5,13 @@ from urllib.parse import urlsplit
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.authentication.login import MECHANISMS, OAUTHBEARER, PLAIN
 from ottla.cluster.security.authentication.settings import SaslSettings, TokenSettings
-from ottla.cluster.settings.login_settings import LoginSettings
+from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.settings.security_protocols import SecurityProtocol
 
 JWKS_KEY = "sasl.oauthbearer.jwks.endpoint.url"
 
 
-def sasl_settings(name: str, settings: LoginSettings, protocol: SecurityProtocol) -> SaslSettings:
+def sasl_settings(name: str, settings: NodeConfig, protocol: SecurityProtocol) -> SaslSettings:
     """Return how a listener authenticates; it has no mechanisms unless it uses SASL. Raises ConfigurationError."""
     if not protocol.uses_sasl:
         return SaslSettings(())
@@ -30,7 +30,7 @@ def sasl_settings(name: str, settings: LoginSettings, protocol: SecurityProtocol
     )
 
 
-def _mechanisms(settings: LoginSettings, protocol: SecurityProtocol) -> tuple[str, ...]:
+def _mechanisms(settings: NodeConfig, protocol: SecurityProtocol) -> tuple[str, ...]:
     named = settings.sasl_enabled_mechanisms.upper().replace(",", " ").split()
     for mechanism in named:
         if mechanism not in MECHANISMS:
@@ -41,7 +41,7 @@ def _mechanisms(settings: LoginSettings, protocol: SecurityProtocol) -> tuple[st
     return tuple(dict.fromkeys(named or (mechanism for mechanism in MECHANISMS if is_default.get(mechanism, True))))
 
 
-def _token_settings(settings: LoginSettings) -> TokenSettings:
+def _token_settings(settings: NodeConfig) -> TokenSettings:
     """Unlike Kafka, require issuer and audience: a provider signs tokens for other services with the same keys."""
     url, issuer = settings.sasl_oauthbearer_jwks_endpoint_url.strip(), settings.sasl_oauthbearer_expected_issuer.strip()
     audiences = tuple(filter(None, map(str.strip, settings.sasl_oauthbearer_expected_audience.split(","))))

@@ -1,4 +1,4 @@
-"""Every configuration key that can change while the cluster runs, of topics and of brokers.
+"""Every configuration key that can change while the cluster runs, of topics, brokers and groups.
 
 Names, defaults and units are Kafka's where Kafka has the setting. A topic that does not set a key uses the broker key
 of the same meaning (TOPIC_SYNONYMS). docs/reference/configuration.md is generated from this module.
@@ -7,14 +7,11 @@ of the same meaning (TOPIC_SYNONYMS). docs/reference/configuration.md is generat
 import types
 from typing import Annotated, Literal
 
-from msgspec import Meta, structs
+from msgspec import Meta, Struct, structs
 
 from ottla.kraft.metadata.config_engine import CAPPED, INT32_MAX, INT64_MAX, INT64_MIN, Definition, definitions, dotted
-from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
-from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, RemoteTopicConfig
-from ottla.kraft.metadata.scrub_config import ScrubConfig
-from ottla.kraft.metadata.share_config import SHARE_KEYS
-from ottla.kraft.metadata.transaction_config import TRANSACTION_KEYS
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY
+from ottla.kraft.metadata.share_config import BY_DURATION, ISO_DURATION
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 DAY_MS = 24 * 60 * 60 * 1000
@@ -40,9 +37,33 @@ ThrottledReplicas = Annotated[
 
 Milliseconds = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 _FLUSH_LIMIT = "With any value but the default, every record is fsynced, even with `flush.policy=os`."
+AS_TOTAL = -2
+"""A local retention that equals the total one."""
+_LOCAL = Meta(ge=AS_TOTAL, le=INT64_MAX)
+_LEVEL = Meta(description="No effect: a leader that recompresses a batch uses a fixed level.")
+_FILES = Meta(description="No effect: it tunes how Kafka handles its files.")
+_TIERED = Meta(description="No effect: every topic is uploaded, and remote records stay until their retention ends.")
+_POSITIVE = Meta(ge=1, le=INT32_MAX)
+_REPLICAS = Meta(ge=1, le=32767)
+_LOCK_MS = Meta(ge=1_000, le=3_600_000)
+_DELIVERIES = Meta(ge=2, le=25)
+_LOCKS = Meta(ge=100, le=10_000)
+
+_HEARTBEAT = Meta(description="How often the members of a share group send a heartbeat.")
+_SESSION = Meta(description="A member of a share group that is silent for this long is removed.")
+_LOCK_DURATION = Meta(
+    description="How long a member of a share group has to acknowledge a record, before it is delivered again."
+)
+_DELIVERY_LIMIT = Meta(description="A share group gives up a record after this many deliveries.")
+_RECORD_LOCKS = Meta(
+    description="How many offsets of a partition a share group may have in flight, counted from the oldest record "
+    "that is not complete."
+)
+_MINIMUM = Meta(description="The lowest value of the setting without `min.`, also for a single group.")
+_MAXIMUM = Meta(description="The highest value of the setting without `max.`, also for a single group.")
 
 
-class TopicConfig(RemoteTopicConfig, frozen=True, kw_only=True, rename=dotted):
+class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     """The settings of a topic. Durations are in milliseconds, sizes in bytes."""
 
     cleanup_policy: Annotated[
@@ -192,6 +213,33 @@ class TopicConfig(RemoteTopicConfig, frozen=True, kw_only=True, rename=dotted):
         ),
     ] = False
 
+    # Tiered storage (KIP-405).
+
+    remote_storage_enable: Annotated[
+        bool,
+        Meta(
+            description="Tiered storage: uploaded records leave the disks after the local retention, and consumers "
+            "read them from the object store. It needs `remote.storage.url`."
+        ),
+    ] = False
+    local_retention_bytes: Annotated[
+        int, _LOCAL, Meta(description="How much of a tiered partition stays on the disks; -2: `retention.bytes`.")
+    ] = AS_TOTAL
+    local_retention_ms: Annotated[
+        int, _LOCAL, Meta(description="How long records of a tiered topic stay on the disks; -2: `retention.ms`.")
+    ] = AS_TOTAL
+
+    # Without effect. They are checked, stored and described as in Kafka, because programs set them and read them back.
+
+    compression_gzip_level: Annotated[int, Meta(ge=-1, le=9), _LEVEL] = -1
+    compression_lz4_level: Annotated[int, Meta(ge=1, le=17), _LEVEL] = 9
+    compression_zstd_level: Annotated[int, Meta(ge=-131_072, le=22), _LEVEL] = 3
+    file_delete_delay_ms: Annotated[int, Meta(ge=0, le=INT64_MAX), _FILES] = 60_000
+    preallocate: Annotated[bool, _FILES] = False
+    remote_log_copy_disable: Annotated[bool, _TIERED] = False
+    remote_log_delete_on_disable: Annotated[bool, _TIERED] = False
+    segment_jitter_ms: Annotated[int, Meta(ge=0, le=INT64_MAX), _FILES] = 0
+
     @property
     def deletes(self) -> bool:
         """Whether old segments are deleted."""
@@ -208,7 +256,7 @@ class TopicConfig(RemoteTopicConfig, frozen=True, kw_only=True, rename=dotted):
         return self.flush_policy == "sync" or min(self.flush_messages, self.flush_ms) < INT64_MAX
 
 
-class BrokerConfig(ScrubConfig, frozen=True, kw_only=True, rename=dotted):
+class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     """The settings of all brokers that can change while they run, besides the defaults of topics (TOPIC_SYNONYMS)."""
 
     auto_create_topics_enable: Annotated[
@@ -408,6 +456,173 @@ class BrokerConfig(ScrubConfig, frozen=True, kw_only=True, rename=dotted):
         ),
     ] = "none"
 
+    # Transactions. These settings apply to the whole cluster.
+
+    transaction_max_timeout_ms: Annotated[
+        int,
+        _POSITIVE,
+        Meta(
+            description="The longest transaction timeout that a producer may request. An open transaction holds up "
+            "`read_committed` consumers for at most this long."
+        ),
+    ] = 900_000
+    transactional_id_expiration_ms: Annotated[
+        int, _POSITIVE, Meta(description="A transactional id is deleted when it has been unused for this long.")
+    ] = 604_800_000
+    transaction_state_log_num_partitions: Annotated[
+        int,
+        _POSITIVE,
+        Meta(
+            description="The number of partitions of `__transaction_state`, which is created for the first "
+            "transaction; it cannot change afterwards. Kafka's default is 50."
+        ),
+    ] = 16
+    transaction_state_log_replication_factor: Annotated[
+        int,
+        _REPLICAS,
+        Meta(
+            description="The replication factor of `__transaction_state`. A cluster with fewer hosts uses the "
+            "number of its hosts."
+        ),
+    ] = 3
+    transaction_state_log_min_isr: Annotated[
+        int, _REPLICAS, Meta(description="The `min.insync.replicas` with which `__transaction_state` is created.")
+    ] = 2
+    transaction_state_log_segment_bytes: Annotated[
+        int,
+        Meta(ge=64, le=INT32_MAX),
+        Meta(
+            description="The segment size of `__transaction_state`. It is small so that a new coordinator has "
+            "little to read. Kafka's default is 100 MiB."
+        ),
+    ] = 1 << 20
+
+    # Share groups (KIP-932, KIP-1240). These settings apply to the whole cluster.
+
+    group_share_heartbeat_interval_ms: Annotated[int, _POSITIVE, _HEARTBEAT] = 5_000
+    group_share_min_heartbeat_interval_ms: Annotated[int, _POSITIVE, _MINIMUM] = 5_000
+    group_share_max_heartbeat_interval_ms: Annotated[int, _POSITIVE, _MAXIMUM] = 15_000
+    group_share_session_timeout_ms: Annotated[int, _POSITIVE, _SESSION] = 45_000
+    group_share_min_session_timeout_ms: Annotated[int, _POSITIVE, _MINIMUM] = 45_000
+    group_share_max_session_timeout_ms: Annotated[int, _POSITIVE, _MAXIMUM] = 60_000
+    group_share_record_lock_duration_ms: Annotated[int, _LOCK_MS, _LOCK_DURATION] = 30_000
+    group_share_min_record_lock_duration_ms: Annotated[int, _LOCK_MS, _MINIMUM] = 15_000
+    group_share_max_record_lock_duration_ms: Annotated[int, _LOCK_MS, _MAXIMUM] = 60_000
+    group_share_delivery_count_limit: Annotated[int, _DELIVERIES, _DELIVERY_LIMIT] = 5
+    group_share_min_delivery_count_limit: Annotated[int, _DELIVERIES, _MINIMUM] = 2
+    group_share_max_delivery_count_limit: Annotated[int, _DELIVERIES, _MAXIMUM] = 10
+    group_share_partition_max_record_locks: Annotated[int, _LOCKS, _RECORD_LOCKS] = 2_000
+    group_share_min_partition_max_record_locks: Annotated[int, _LOCKS, _MINIMUM] = 100
+    group_share_max_partition_max_record_locks: Annotated[int, _LOCKS, _MAXIMUM] = 4_000
+    group_share_max_size: Annotated[int, Meta(ge=1, le=1_000, description="The most members of a share group.")] = 200
+    group_share_max_share_sessions: Annotated[
+        int, _POSITIVE, Meta(description="The most share consumers that fetch from one broker.")
+    ] = 2_000
+    share_coordinator_state_topic_num_partitions: Annotated[
+        int,
+        _POSITIVE,
+        Meta(
+            description="The number of partitions of `__share_group_state`, which is created for the first share "
+            "group; it cannot change afterwards. Kafka's default is 50."
+        ),
+    ] = 16
+    share_coordinator_state_topic_replication_factor: Annotated[
+        int,
+        _REPLICAS,
+        Meta(
+            description="The replication factor of `__share_group_state`. A cluster with fewer hosts uses the "
+            "number of its hosts."
+        ),
+    ] = 3
+    share_coordinator_state_topic_min_isr: Annotated[
+        int, _REPLICAS, Meta(description="The `min.insync.replicas` with which `__share_group_state` is created.")
+    ] = 2
+    share_coordinator_state_topic_segment_bytes: Annotated[
+        int,
+        Meta(ge=64, le=INT32_MAX),
+        Meta(
+            description="The segment size of `__share_group_state`. It is small so that a new coordinator has "
+            "little to read. Kafka's default is 100 MiB."
+        ),
+    ] = 1 << 20
+
+    # Backups and tiered storage. Kafka does not have these settings.
+
+    remote_storage_url: Annotated[
+        str,
+        Meta(
+            description="The object store for backups and tiered storage: `s3://BUCKET/PREFIX`, `gs://…`, `az://…`, "
+            "or `file:///FOLDER` if all nodes share that folder. Credentials come from each node's environment."
+        ),
+    ] = ""
+    remote_storage_cache_bytes: Annotated[
+        int, Meta(ge=1 << 20, le=INT64_MAX, description="The memory of a node for downloaded records.")
+    ] = 32 << 20
+    backup_interval_ms: Annotated[
+        int, Meta(ge=1000, le=INT32_MAX, description="The time between two restore points.")
+    ] = 300_000
+    backup_retention_ms: Annotated[
+        int, Meta(ge=0, le=INT64_MAX, description="How long restore points are kept. The last intact one always stays.")
+    ] = 604_800_000
+    backup_scrub_enable: Annotated[
+        bool,
+        Meta(
+            description="Leaders also read all uploaded records back, at the interval and the rate of `log.scrub.*`. "
+            "Providers charge for these reads."
+        ),
+    ] = True
+
+    # Reading the logs in the background. Kafka does not have these settings.
+
+    log_scrub_interval_ms: Annotated[
+        int,
+        Meta(
+            ge=-1, le=INT64_MAX, description="How often a node reads all its logs to find damage. -1: never by itself."
+        ),
+    ] = 604_800_000
+    log_scrub_max_bytes_per_second: Annotated[
+        int, Meta(ge=65_536, le=INT64_MAX, description="How fast a node reads its logs in a scrub.")
+    ] = 16 << 20
+
+
+class GroupConfig(Struct, frozen=True, kw_only=True, rename=dotted):
+    """The settings of a group. Keys that it does not set come from the brokers (GROUP_LIMITS). Durations are in
+    milliseconds.
+    """
+
+    # Share groups, in the order of the fields of `ShareSettings`.
+
+    share_heartbeat_interval_ms: Annotated[int, _POSITIVE, _HEARTBEAT] = 5_000
+    share_session_timeout_ms: Annotated[int, _POSITIVE, _SESSION] = 45_000
+    share_record_lock_duration_ms: Annotated[int, _LOCK_MS, _LOCK_DURATION] = 30_000
+    share_delivery_count_limit: Annotated[int, _DELIVERIES, _DELIVERY_LIMIT] = 5
+    share_partition_max_record_locks: Annotated[int, _LOCKS, _RECORD_LOCKS] = 2_000
+    share_renew_acknowledge_enable: Annotated[
+        bool, Meta(description="Whether the members of a share group may renew their locks.")
+    ] = True
+    share_isolation_level: Annotated[
+        Literal["read_uncommitted", "read_committed"],
+        Meta(description="With `read_committed`, a share group gets no records of open or aborted transactions."),
+    ] = "read_uncommitted"
+    share_auto_offset_reset: Annotated[
+        str,
+        Meta(
+            pattern=rf"^(latest|earliest|{BY_DURATION}{ISO_DURATION})\Z",
+            title="`latest`, `earliest`, or `by_duration:` with an ISO 8601 duration, such as `by_duration:PT1H`",
+            description="Where a share group starts in a topic that it has not read before.",
+        ),
+    ] = "latest"
+
+    # KIP-848 groups.
+
+    consumer_heartbeat_interval_ms: Annotated[
+        int, Meta(ge=1, le=INT32_MAX, description="How often the members of this KIP-848 group send a heartbeat.")
+    ] = 5_000
+    consumer_session_timeout_ms: Annotated[
+        int,
+        Meta(ge=1, le=INT32_MAX, description="A member of this KIP-848 group that is silent for this long is removed."),
+    ] = 45_000
+
 
 # Topic key -> broker key of the same meaning, for all keys that make sense for more than one topic.
 TOPIC_SYNONYMS = types.MappingProxyType(
@@ -471,8 +686,7 @@ CLUSTER_ONLY_KEYS = frozenset(
         "leader.imbalance.check.interval.seconds",
         "num.partitions",
         "slow.broker.detection.enable",
-        *TRANSACTION_KEYS,
-        *SHARE_KEYS,
+        *(key for key in definitions(BrokerConfig) if key.startswith(("transaction", "group.share.", "share."))),
         *BACKUP_KEYS,
     ]
 )
@@ -498,4 +712,18 @@ BROKER_KEYS = types.MappingProxyType(_broker_keys())
 THROTTLED_REPLICAS_KEYS = frozenset(
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"]
 )
+KAFKA_TOPIC_KEYS = frozenset(
+    [
+        "compression.gzip.level",
+        "compression.lz4.level",
+        "compression.zstd.level",
+        "file.delete.delay.ms",
+        "preallocate",
+        "remote.log.copy.disable",
+        "remote.log.delete.on.disable",
+        "segment.jitter.ms",
+    ]
+)
+"""The topic keys that have no effect."""
+
 assert TOPIC_SYNONYMS.keys() == TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS - KAFKA_TOPIC_KEYS - {TIERED_KEY}

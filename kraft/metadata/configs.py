@@ -5,14 +5,19 @@ from collections.abc import Iterator, Mapping
 from msgspec import structs
 
 from ottla.kraft.metadata.client_metrics import CLIENT_METRICS_KEYS, check_client_metrics
-from ottla.kraft.metadata.config_definitions import BROKER_KEYS, SAFETY_KEYS, TOPIC_KEYS, TOPIC_SYNONYMS
+from ottla.kraft.metadata.config_definitions import (
+    BROKER_KEYS,
+    KAFKA_TOPIC_KEYS,
+    SAFETY_KEYS,
+    TOPIC_KEYS,
+    TOPIC_SYNONYMS,
+)
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import check, check_together, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
 from ottla.kraft.metadata.group_config import GROUP_KEYS, SHARE_GROUP_KEYS, check_group
 from ottla.kraft.metadata.kafka_settings import is_ignored, is_ignored_for_topics
-from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.kraft.metadata.records import (
     CLUSTER,
     OBJECT_STORAGE_LEVEL,

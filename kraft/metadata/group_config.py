@@ -2,30 +2,15 @@
 
 import types
 from collections.abc import Mapping
-from typing import Annotated, Any, NamedTuple
+from typing import Any, NamedTuple
 
-from msgspec import Meta
-
-from ottla.kraft.metadata.config_engine import INT32_MAX, KEY_LENGTH_MAX, definitions, dotted, lookup
+from ottla.kraft.metadata.config_definitions import GroupConfig
+from ottla.kraft.metadata.config_engine import KEY_LENGTH_MAX, definitions, lookup
 from ottla.kraft.metadata.effective_config import ConfigLayers, ConfigSource, EffectiveValue, Synonym, broker_value
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError
 from ottla.kraft.metadata.kafka_settings import NO_DEAD_LETTERS
 from ottla.kraft.metadata.records import ConfigResource
-from ottla.kraft.metadata.share_config import ShareGroupConfig, ShareSettings
-
-
-class GroupConfig(ShareGroupConfig, frozen=True, kw_only=True, rename=dotted):
-    """The settings of a group. Keys that it does not set come from the brokers (GROUP_LIMITS). Durations are in
-    milliseconds.
-    """
-
-    consumer_heartbeat_interval_ms: Annotated[
-        int, Meta(ge=1, le=INT32_MAX, description="How often the members of this KIP-848 group send a heartbeat.")
-    ] = 5_000
-    consumer_session_timeout_ms: Annotated[
-        int,
-        Meta(ge=1, le=INT32_MAX, description="A member of this KIP-848 group that is silent for this long is removed."),
-    ] = 45_000
+from ottla.kraft.metadata.share_config import ShareSettings
 
 
 class GroupSettingLimits(NamedTuple):
@@ -38,7 +23,7 @@ class GroupSettingLimits(NamedTuple):
 
 GROUP_KEYS = types.MappingProxyType(definitions(GroupConfig))
 HEARTBEAT, SESSION = "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"
-SHARE_GROUP_KEYS = tuple(definitions(ShareGroupConfig))
+SHARE_GROUP_KEYS = tuple(key for key in GROUP_KEYS if key.startswith("share."))
 DEAD_LETTER_PREFIX = "errors.deadletterqueue."
 
 

@@ -6,10 +6,15 @@ import msgspec
 import pytest
 
 from ottla.cluster.failover.log_settings import TopicSettings, log_config
-from ottla.kraft.metadata.config_definitions import BROKER_KEYS, THROTTLED_REPLICAS_KEYS, TOPIC_KEYS, TOPIC_SYNONYMS
+from ottla.kraft.metadata.config_definitions import (
+    BROKER_KEYS,
+    KAFKA_TOPIC_KEYS,
+    THROTTLED_REPLICAS_KEYS,
+    TOPIC_KEYS,
+    TOPIC_SYNONYMS,
+)
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.effective_config import ConfigLayers, topic_resource
-from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.retries import topic_names
 from ottla.storage.log_config import INT64_MAX, LogConfig
 from tests.kraft.metadata.lab import Lab
