@@ -6,11 +6,10 @@ from collections.abc import Awaitable, Generator, Mapping, Sequence
 from typing import Any
 
 from ottla.client.admin import Admin
-from ottla.client.admin_base import raise_error
 from ottla.client.batches import Delivery
 from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
-from ottla.client.errors import BrokerError, RecordTooLargeError
+from ottla.client.errors import BrokerError, RecordTooLargeError, raise_error
 from ottla.client.fetching.partition_reader import Start
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.offsets import OffsetSpec, find_offsets

@@ -1,26 +1,36 @@
 """The administration client: topics, settings, offsets, groups, transactions, ACLs, users, cluster and quorum."""
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from types import TracebackType
 from typing import Self, TypeVar
 
-from ottla.client.admin_base import TIMEOUT_S, raise_error
-from ottla.client.backup_admin import BackupAdmin
+import grpc.aio
+
 from ottla.client.cluster_view import ClusterView
-from ottla.client.group_admin import GroupAdmin
-from ottla.client.log_dir_admin import LogDirAdmin
+from ottla.client.coordinator_link import CoordinatorLink, refused
+from ottla.client.errors import BrokerError, NoBrokerError, raise_error
+from ottla.client.group_lookup import MAX_WAIT_S, find_coordinator, list_groups
+from ottla.client.group_offsets import CommitAs, GroupOffsets
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
-from ottla.client.quorum_admin import QuorumAdmin
+from ottla.client.randomness import new_random
+from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.client.retrying import retry_while_unavailable
+from ottla.client.security.acl_roles import acl_operation
 from ottla.client.security.client_config import BootstrapOrConfig
-from ottla.client.security_admin import SecurityAdmin
+from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, salted_credential, scram_mechanism
 from ottla.v1 import admin_pb2 as pb
-from ottla.v1 import admin_pb2_grpc, common_pb2
+from ottla.v1 import admin_pb2_grpc, common_pb2, groups_pb2
+
+TIMEOUT_S = 15.0
+QUORUM_TIMEOUT_S = 40.0
+STORE_TIMEOUT_S = 300.0
+REPAIR_TIMEOUT_S = 600.0
+"""A repair rewrites a whole segment."""
 
 Reply = TypeVar("Reply")
 
 
-class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
+class Admin:
     """Administers a cluster: `async with Admin("host:port") as admin`. Results are ottla.v1 messages.
 
     Every method raises BrokerError if the cluster rejects the request, and NoBrokerError if no node responds.
@@ -44,6 +54,8 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
     async def close(self) -> None:
         """Close the connections."""
         await self._view.close()
+
+    # Topics, settings and partitions.
 
     async def create_topic(
         self,
@@ -281,6 +293,8 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
         await self._view.refresh(sorted({topic for topic, _ in queries}))
         return await find_offsets(self._view, queries)
 
+    # Transactions.
+
     async def transactions(self) -> list[pb.DescribedTransaction]:
         """Return all transactional ids without their partitions, the oldest open transaction first."""
         request = pb.ListTransactionsRequest()
@@ -349,6 +363,565 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
         )
         return list(reply.positions)
 
+    # Consumer groups and share groups.
+
+    async def coordinator(self, group_id: str) -> int:
+        """Return the node that coordinates a group.
+
+        Args:
+            group_id: The id of the group.
+        """
+        return await find_coordinator(self._view, group_id)
+
+    async def groups(self, states: Sequence[str] = (), types: Sequence[str] = ()) -> list[groups_pb2.ListedGroup]:
+        """Return groups, sorted by name. The groups of a fenced broker have moved to other coordinators.
+
+        Args:
+            states: Return only groups in these states, such as "Stable".
+            types: Return only groups of these types, such as "consumer".
+
+        Raises:
+            NoBrokerError: A broker that is not fenced does not respond. Only it knows its groups.
+        """
+        return await list_groups(self._view, states, types)
+
+    async def describe_group(self, group_id: str) -> groups_pb2.DescribedGroup:
+        """Return a group's state, assignor and members.
+
+        Args:
+            group_id: The id of the group.
+
+        Raises:
+            BrokerError: With GROUP_ID_NOT_FOUND, the group does not exist.
+        """
+        request = groups_pb2.DescribeGroupsRequest(group_ids=[group_id])
+        reply = await self._link(group_id).call(
+            lambda stub, timeout: stub.DescribeGroups(request, timeout=timeout),
+            lambda response: refused(response.groups[0]),
+            max_wait_s=MAX_WAIT_S,
+        )
+        return reply.groups[0]
+
+    async def delete_group(self, group_id: str) -> dict[str, str]:
+        """Delete a group without members, with its offsets and the retry logs in which nothing waits.
+
+        Args:
+            group_id: The id of the group.
+
+        Returns:
+            The group's topics that stay, each with the reason.
+        """
+        request = groups_pb2.DeleteGroupsRequest(group_ids=[group_id])
+        reply = await self._link(group_id).call(
+            lambda stub, timeout: stub.DeleteGroups(request, timeout=timeout),
+            lambda response: refused(response.groups[0]),
+            max_wait_s=MAX_WAIT_S,
+        )
+        return {topic.name: topic.reason for topic in reply.groups[0].kept_topics}
+
+    async def group_offsets(
+        self, group_id: str, partitions: Collection[TopicPartition] | None = None
+    ) -> dict[TopicPartition, OffsetAndMetadata | None]:
+        """Return a group's committed offsets, None for partitions without one.
+
+        For a share group, return its start offsets, and None also where one is unavailable at the moment.
+
+        Args:
+            group_id: The id of the group.
+            partitions: The partitions; by default all that have an offset.
+        """
+        offsets = GroupOffsets(self._link(group_id), group_id, allow_share_group=True)
+        return await offsets.committed(partitions, MAX_WAIT_S)
+
+    async def alter_group_offsets(
+        self, group_id: str, offsets: Mapping[tuple[str, int], int | OffsetAndMetadata]
+    ) -> None:
+        """Commit offsets for a group without members, or reset the start offsets of such a share group.
+
+        Args:
+            group_id: The id of the group.
+            offsets: The next offset to read, by (topic, partition).
+
+        Raises:
+            BrokerError: With UNKNOWN_MEMBER_ID or NON_EMPTY_GROUP, the group has members.
+        """
+        to_commit = {
+            TopicPartition(*where): offset if isinstance(offset, OffsetAndMetadata) else OffsetAndMetadata(offset)
+            for where, offset in offsets.items()
+        }
+        await GroupOffsets(self._link(group_id), group_id, allow_share_group=True).commit(
+            to_commit, CommitAs(), MAX_WAIT_S
+        )
+
+    async def delete_group_offsets(
+        self, group_id: str, partitions: Sequence[tuple[str, int]]
+    ) -> dict[TopicPartition, BrokerError | None]:
+        """Delete committed offsets. Each deletion succeeds or fails independently.
+
+        Args:
+            group_id: The id of the group.
+            partitions: Pairs of a topic and a partition number. For a share group, name whole topics.
+
+        Returns:
+            The error of each partition, or None. It is GROUP_SUBSCRIBED_TO_TOPIC while a member reads the partition.
+        """
+        request = groups_pb2.DeleteOffsetsRequest(
+            group_id=group_id,
+            partitions=[common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions],
+        )
+        reply = await self._link(group_id).call(
+            lambda stub, timeout: stub.DeleteOffsets(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
+        )
+        return {TopicPartition(offset.topic, offset.partition): refused(offset) for offset in reply.offsets}
+
+    async def remove_members(self, group_id: str, members: Sequence[groups_pb2.LeavingMember]) -> None:
+        """Remove members from a group.
+
+        Args:
+            group_id: The id of the group.
+            members: The members; static ones by their instance id.
+
+        Raises:
+            BrokerError: The first failure.
+        """
+        request = groups_pb2.LeaveGroupRequest(group_id=group_id, members=members)
+        reply = await self._link(group_id).call(
+            lambda stub, timeout: stub.LeaveGroup(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
+        )
+        for member in reply.members:
+            refusal = refused(member)
+            if refusal is not None:
+                raise refusal
+
+    # The metadata quorum and its nodes.
+
+    async def unregister_broker(self, node_id: int) -> None:
+        """Remove a broker that is permanently lost. Refused while it is alive, has a vote, or holds the last copy of
+        acknowledged records.
+
+        Args:
+            node_id: The id of the node.
+        """
+        request = pb.UnregisterBrokerRequest(node_id=node_id)
+        await self._ask(lambda stub, timeout: stub.UnregisterBroker(request, timeout=timeout))
+
+    async def describe_quorum(self) -> pb.DescribeQuorumResponse:
+        """Describe the metadata quorum, as seen by its leader."""
+        request = pb.DescribeQuorumRequest()
+        return await self._ask(lambda stub, timeout: stub.DescribeQuorum(request, timeout=timeout))
+
+    async def add_voter(self, node_id: int) -> None:
+        """Make a running node a voter. Waits until it has caught up with the metadata log.
+
+        Args:
+            node_id: The id of the node.
+        """
+        request = pb.AddVoterRequest(node_id=node_id)
+        await self._ask(lambda stub, timeout: stub.AddVoter(request, timeout=timeout), QUORUM_TIMEOUT_S)
+
+    async def remove_voter(self, node_id: int) -> None:
+        """Remove a node from the quorum.
+
+        Args:
+            node_id: The id of the node.
+        """
+        request = pb.RemoveVoterRequest(node_id=node_id)
+        await self._ask(lambda stub, timeout: stub.RemoveVoter(request, timeout=timeout), QUORUM_TIMEOUT_S)
+
+    async def transfer_quorum_leadership(self, node_id: int = -1) -> int:
+        """Transfer the quorum's leadership to another voter.
+
+        Args:
+            node_id: The voter; -1 for the one with the most complete log.
+
+        Returns:
+            The id of the new leader.
+        """
+        request = pb.TransferLeadershipRequest(node_id=node_id)
+        reply = await self._ask(
+            lambda stub, timeout: stub.TransferLeadership(request, timeout=timeout), QUORUM_TIMEOUT_S
+        )
+        return reply.leader_id
+
+    async def stop_obstacle(self, node_id: int) -> str:
+        """Return what a node would wait for after SIGTERM; "" if the cluster can spare it now.
+
+        Args:
+            node_id: The id of the node.
+        """
+        request = pb.CheckSafeToStopRequest(node_id=node_id)
+        return (await self._ask(lambda stub, timeout: stub.CheckSafeToStop(request, timeout=timeout))).obstacle
+
+    async def update_metadata_level(self, level: int) -> int:
+        """Raise the metadata level, which cannot be undone.
+
+        Args:
+            level: The new level.
+
+        Returns:
+            The level afterwards.
+        """
+        request = pb.UpdateMetadataLevelRequest(level=level)
+        reply = await self._ask(lambda stub, timeout: stub.UpdateMetadataLevel(request, timeout=timeout))
+        return reply.level
+
+    # Quotas, ACLs and users.
+
+    async def client_quotas(
+        self, names: Mapping[str, str | None] | None = None, *, any_of: Sequence[str] = (), strict: bool = False
+    ) -> list[pb.ClientQuota]:
+        """Return the quotas of matching entities, by default of all.
+
+        Args:
+            names: Exact names by kind, such as `{"user": "ann"}`. The name None stands for the default quota.
+            any_of: Kinds that match any name.
+            strict: Exclude entities that also have a kind that was not requested.
+        """
+        components = [
+            pb.ClientQuotaComponent(
+                kind=kind, match=pb.QUOTA_MATCH_DEFAULT if name is None else pb.QUOTA_MATCH_EXACT, name=name
+            )
+            for kind, name in (names or {}).items()
+        ]
+        components += [pb.ClientQuotaComponent(kind=kind, match=pb.QUOTA_MATCH_ANY) for kind in any_of]
+        request = pb.DescribeClientQuotasRequest(components=components, strict=strict)
+        reply = await self._ask(lambda stub, timeout: stub.DescribeClientQuotas(request, timeout=timeout))
+        return list(reply.quotas)
+
+    async def alter_client_quotas(
+        self, entity: Mapping[str, str | None], *, set_: Mapping[str, float] | None = None, unset: Sequence[str] = ()
+    ) -> None:
+        """Set and unset the quotas of an entity, atomically.
+
+        Args:
+            entity: Names by kind, such as `{"user": "ann", "client-id": None}`. None is the default for users or
+                clients without their own quota.
+            set_: The new values: producer_byte_rate and consumer_byte_rate, in bytes per second on each node;
+                request_percentage; controller_mutation_rate, in partitions per second. An entity such as `{"ip":
+                "10.0.0.7"}` has only connection_creation_rate, in connections per second.
+            unset: The keys to remove, so that their defaults apply.
+        """
+        change = pb.ClientQuotaChange(
+            entity=[pb.ClientQuotaPart(kind=kind, name=name) for kind, name in entity.items()],
+            set=set_ or {},
+            unset=unset,
+        )
+        request = pb.AlterClientQuotasRequest(changes=[change])
+        reply = await self._ask(lambda stub, timeout: stub.AlterClientQuotas(request, timeout=timeout))
+        raise_error(reply.quotas[0])
+
+    async def acls(self, matching: pb.Acl | None = None) -> list[pb.Acl]:
+        """Return ACLs.
+
+        Args:
+            matching: A filter, whose empty fields match every value; by default all ACLs match.
+        """
+        request = pb.DescribeAclsRequest(filter=matching)
+        return list((await self._ask(lambda stub, timeout: stub.DescribeAcls(request, timeout=timeout))).acls)
+
+    async def create_acls(self, acls: Sequence[pb.Acl]) -> None:
+        """Create ACLs; existing ones stay.
+
+        Args:
+            acls: The ACLs. `ottla.client.security.acl_roles` returns the usual ones.
+        """
+        request = pb.CreateAclsRequest(acls=acls)
+        await self._ask(lambda stub, timeout: stub.CreateAcls(request, timeout=timeout))
+
+    async def delete_acls(self, filters: Sequence[pb.Acl]) -> list[pb.Acl]:
+        """Delete the ACLs that match any of the filters, and return them.
+
+        Args:
+            filters: ACLs whose empty fields match every value. A filter without fields matches all.
+        """
+        request = pb.DeleteAclsRequest(filters=filters)
+        return list((await self._ask(lambda stub, timeout: stub.DeleteAcls(request, timeout=timeout))).acls)
+
+    async def explain_access(
+        self, principal: str, operation: str, kind: pb.AclResourceType.ValueType, name: str, *, host: str = ""
+    ) -> pb.ExplainAccessResponse:
+        """Return whether a principal may perform an operation, and which ACL or setting decides.
+
+        Args:
+            principal: The principal, such as "User:ann".
+            operation: The operation, such as "read".
+            kind: The type of the resource.
+            name: The name of the resource.
+            host: The client's IP address. Without it, only ACLs for all hosts count.
+
+        Raises:
+            ValueError: The operation is unknown.
+        """
+        request = pb.ExplainAccessRequest(
+            principal=principal, host=host, operation=acl_operation(operation), resource_type=kind, resource_name=name
+        )
+        return await self._ask(lambda stub, timeout: stub.ExplainAccess(request, timeout=timeout))
+
+    async def users(self, names: Sequence[str] = ()) -> list[pb.ScramUser]:
+        """Return users with their SCRAM mechanisms.
+
+        Args:
+            names: The users; by default all.
+
+        Raises:
+            BrokerError: One of them does not exist.
+        """
+        request = pb.DescribeUserScramCredentialsRequest(users=names)
+        reply = await self._ask(lambda stub, timeout: stub.DescribeUserScramCredentials(request, timeout=timeout))
+        for user in reply.users:
+            raise_error(user)
+        return list(reply.users)
+
+    async def set_password(
+        self,
+        user: str,
+        password: str,
+        *,
+        mechanisms: Sequence[str] = tuple(MECHANISMS),
+        iterations: int = ITERATIONS_MIN,
+    ) -> None:
+        """Create a user, or replace its password.
+
+        Args:
+            user: The user's name.
+            password: The password. Only its salted hash is sent.
+            mechanisms: The SCRAM mechanisms that get this password.
+            iterations: The rounds of the hash, from 4096 to 16384.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        credentials = [salted_credential(user, password, mechanism, iterations) for mechanism in mechanisms]
+        await self._alter_user(pb.AlterUserScramCredentialsRequest(upsertions=credentials))
+
+    async def delete_user(self, user: str, *, mechanisms: Sequence[str] = ()) -> None:
+        """Delete a user's credentials. Its ACLs stay.
+
+        Args:
+            user: The user's name.
+            mechanisms: The SCRAM mechanisms; by default all.
+        """
+        numbers = [scram_mechanism(name) for name in mechanisms]
+        numbers = numbers or [credential.mechanism for credential in (await self.users([user]))[0].credentials]
+        deletions = [pb.ScramCredentialDeletion(user=user, mechanism=number) for number in numbers]
+        await self._alter_user(pb.AlterUserScramCredentialsRequest(deletions=deletions))
+
+    async def _alter_user(self, request: pb.AlterUserScramCredentialsRequest) -> None:
+        reply = await self._ask(lambda stub, timeout: stub.AlterUserScramCredentials(request, timeout=timeout))
+        for user in reply.users:
+            raise_error(user)
+
+    # Backups and restores.
+
+    async def backup_status(self) -> pb.DescribeBackupResponse:
+        """Return the last restore point, what is left of a restore, and what fails."""
+        return await self._ask(lambda stub, timeout: stub.DescribeBackup(pb.DescribeBackupRequest(), timeout=timeout))
+
+    async def restore_points(
+        self, url: str = "", *, cluster_id: str = "", at_ms: int | None = None, topic: str = ""
+    ) -> pb.ListRestorePointsResponse:
+        """List restore points, oldest first.
+
+        Args:
+            url: The URL of the object store; by default the cluster's own.
+            cluster_id: List only those of this cluster.
+            at_ms: Leave out those after this time, in milliseconds since the epoch.
+            topic: List only the newest one of each topic that had this name.
+        """
+        request = pb.ListRestorePointsRequest(url=url, cluster_id=cluster_id, at_ms=at_ms, topic=topic)
+        return await self._ask(lambda stub, timeout: stub.ListRestorePoints(request, timeout=timeout), STORE_TIMEOUT_S)
+
+    async def create_restore_point(self, timeout_s: float = 60.0) -> pb.RestorePoint:
+        """Write a restore point with everything that is committed now.
+
+        Args:
+            timeout_s: How long to wait for it.
+        """
+        request = pb.CreateRestorePointRequest()
+        reply = await self._ask(lambda stub, timeout: stub.CreateRestorePoint(request, timeout=timeout), timeout_s)
+        raise_error(reply)
+        return reply.restore_point
+
+    async def verify_restore_point(
+        self, key: str, url: str = "", *, on_progress: Callable[[int], None] = lambda _: None
+    ) -> list[str]:
+        """Read a restore point back from its store.
+
+        Args:
+            key: The restore point's key, as `restore_points` lists it.
+            url: The URL of the object store; by default the cluster's own.
+            on_progress: Is called with the size of each verified part, in bytes.
+
+        Returns:
+            Its missing and damaged objects.
+        """
+        request, problems = pb.VerifyRestorePointRequest(url=url, key=key), list[str]()
+        while True:
+            part = await self._ask(lambda stub, limit: stub.VerifyRestorePoint(request, timeout=limit), STORE_TIMEOUT_S)
+            problems += part.problems
+            on_progress(part.size_bytes)
+            if not part.HasField("position"):
+                return list(dict.fromkeys(problems))
+            request.position.CopyFrom(part.position)
+
+    async def restore(
+        self,
+        url: str = "",
+        *,
+        cluster_id: str = "",
+        at_ms: int | None = None,
+        topic: str = "",
+        new_name: str = "",
+        validate_only: bool = False,
+        topic_id: str = "",
+        partial: bool | None = None,
+        keep_in_store: bool = False,
+    ) -> pb.RestoreResponse:
+        """Fill an empty cluster, or restore one topic. This returns when the topics exist; see `backup_status`.
+
+        Args:
+            url: The URL of the object store; by default the cluster's own.
+            cluster_id: The source cluster. It is needed if several use the store.
+            at_ms: Use the newest restore point up to this time, in milliseconds since the epoch.
+            topic: The topic to restore; by default everything.
+            new_name: Another name for the restored topic.
+            validate_only: Only check the request, and change nothing.
+            topic_id: It is needed if several topics had that name.
+            partial: It is needed if the newest restore point is partial. True selects it, False the newest complete
+                one.
+            keep_in_store: Let topics serve without a download. The object store then has the only copy of their
+                restored records.
+        """
+        request = pb.RestoreRequest(
+            url=url,
+            cluster_id=cluster_id,
+            at_ms=at_ms,
+            topic=topic,
+            new_name=new_name,
+            validate_only=validate_only,
+            topic_id=topic_id,
+            partial=partial,
+            keep_in_store=keep_in_store,
+        )
+        return await self._ask(lambda stub, timeout: stub.Restore(request, timeout=timeout), STORE_TIMEOUT_S)
+
+    async def accept_remote_loss(self, loss: pb.RemoteLoss) -> None:
+        """Give up records that the object store has lost, so that readers skip their offsets.
+
+        Args:
+            loss: One of the losses that `backup_status` lists.
+        """
+        request = pb.AcceptRemoteLossRequest(loss=loss)
+        await self._ask(lambda stub, timeout: stub.AcceptRemoteLoss(request, timeout=timeout))
+
+    # The data directory of a node: logs, stray logs and damage.
+
+    async def log_dir(self, node_id: int, topics: Sequence[str] = ()) -> pb.DescribeLogDirsResponse:
+        """Describe the logs in a node's data directory.
+
+        Args:
+            node_id: The id of the node.
+            topics: The topics; by default all.
+        """
+        await self._view.refresh([])
+        request = pb.DescribeLogDirsRequest(topics=topics)
+        return await self._ask(lambda stub, timeout: stub.DescribeLogDirs(request, timeout=timeout), node_id=node_id)
+
+    async def read_stray_log(self, node_id: int, folder: str, offset: int) -> bytes:
+        """Read record batches of a stray log.
+
+        Args:
+            node_id: The id of the node.
+            folder: The stray log's folder, as `log_dir` lists it.
+            offset: An offset in the first batch to return.
+
+        Returns:
+            The encoded batches; empty at the end.
+        """
+        await self._find(node_id)
+        request = pb.ReadStrayLogRequest(folder=folder, offset=offset)
+        reply = await self._ask(lambda stub, timeout: stub.ReadStrayLog(request, timeout=timeout), node_id=node_id)
+        return reply.batches
+
+    async def delete_stray_log(self, node_id: int, folder: str) -> None:
+        """Permanently delete a stray log of a node.
+
+        Args:
+            node_id: The id of the node.
+            folder: The stray log's folder, as `log_dir` lists it.
+        """
+        await self._find(node_id)
+        request = pb.DeleteStrayLogRequest(folder=folder)
+        await self._ask(lambda stub, timeout: stub.DeleteStrayLog(request, timeout=timeout), node_id=node_id)
+
+    async def start_scrub(self, node_id: int) -> pb.ScrubResponse:
+        """Make a node read all its logs now, to find damage. A scrub that is running begins again.
+
+        Args:
+            node_id: The id of the node.
+        """
+        await self._find(node_id)
+        request = pb.ScrubRequest(start=True)
+        return await self._ask(lambda stub, timeout: stub.Scrub(request, timeout=timeout), node_id=node_id)
+
+    async def scrub_progress(self, node_id: int) -> pb.ScrubResponse:
+        """Describe the current or the last scrub of a node.
+
+        Args:
+            node_id: The id of the node.
+        """
+        await self._find(node_id)
+        request = pb.ScrubRequest()
+        return await self._ask(lambda stub, timeout: stub.Scrub(request, timeout=timeout), node_id=node_id)
+
+    async def accept_loss(self, topic: str, partition: int, first_offset: int, last_offset: int) -> None:
+        """Give up damaged records of which no replica has an intact copy, so that consumers skip them.
+
+        The offsets must be exactly those of a damaged range that `log_dir` lists for the partition's leader.
+
+        Args:
+            topic: The name of the topic.
+            partition: The number of the partition.
+            first_offset: The first damaged offset.
+            last_offset: The last damaged offset, inclusive.
+        """
+        request = pb.AcceptLossRequest(
+            topic=topic, partition=partition, first_offset=first_offset, last_offset=last_offset
+        )
+        leader = await self._leader(topic, partition)
+        await self._ask(lambda stub, timeout: stub.AcceptLoss(request, timeout=timeout), REPAIR_TIMEOUT_S, leader)
+
+    # Internals.
+
+    async def _find(self, node_id: int) -> None:
+        """Look up the address of a node. Raises NoBrokerError."""
+        if node_id not in self._view.addresses:
+            await self._view.refresh([])
+        self._view.channel_to(node_id)
+
+    async def _leader(self, topic: str, partition: int) -> int:
+        await self._view.refresh([topic])
+        if (node_id := self._view.leader(topic, partition).node_id) < 0:
+            if topic not in self._view.topics and topic in self._view.errors:
+                raise self._view.errors[topic]
+            is_known = topic in self._view.topics and partition < len(self._view.topics[topic].leaders)
+            raise NoBrokerError(
+                f"{topic}-{partition} {'has no leader at the moment' if is_known else 'does not exist'}"
+            )
+        return node_id
+
+    async def _ask(
+        self,
+        attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]],
+        timeout_s: float = TIMEOUT_S,
+        node_id: int | None = None,
+    ) -> Reply:
+        self._view.check_cluster()
+        try:
+            return await self._view.call(attempt, timeout_s=timeout_s, node_id=node_id)
+        except grpc.aio.AioRpcError as error:
+            raise BrokerError.of_call(error) from error
+
     async def _ask_all(
         self, attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]]
     ) -> list[Reply]:
@@ -360,3 +933,6 @@ class Admin(GroupAdmin, QuorumAdmin, SecurityAdmin, BackupAdmin, LogDirAdmin):
 
         await self._view.refresh([])
         return await retry_while_unavailable(self._view, [], ask_once)
+
+    def _link(self, group_id: str) -> CoordinatorLink:
+        return CoordinatorLink(self._view, group_id, new_random())

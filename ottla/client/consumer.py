@@ -4,14 +4,13 @@ import asyncio
 import random
 import re
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Self, TypeVar, get_args
 
 from ottla.client.background import Background
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
-from ottla.client.consumer_positions import ConsumerPositions
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import ClientError, ClosedError, NoBrokerError
 from ottla.client.fetching.partition_reader import REFRESH_PAUSE_S, PartitionReader, PartitionRecords, Reset, Start
@@ -20,7 +19,7 @@ from ottla.client.group_offsets import GroupOffsets
 from ottla.client.group_session import GroupSession, RebalanceListener
 from ottla.client.liveness.blocked_heartbeats import BlockedHeartbeats
 from ottla.client.membership_state import MemberSettings
-from ottla.client.offsets import IsolationLevel
+from ottla.client.offsets import IsolationLevel, OffsetAndTime, OffsetSpec, find_offsets
 from ottla.client.randomness import new_random
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, Positions, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
@@ -31,7 +30,7 @@ FOREVER_S = 3600.0
 LOOK_UP_MAX_WAIT_S = 1.0
 
 
-class Consumer(ConsumerPositions):
+class Consumer:
     """Reads the partitions given to `assign`, or with a `group_id` its share of the topics given to `subscribe`.
 
     Use it as `async with Consumer("host:port") as consumer`, then `async for record in consumer`, or call `poll`.
@@ -242,6 +241,8 @@ class Consumer(ConsumerPositions):
         waited = interrupted and self._cancelled_in_poll
         await self.stop(commit=error is None or waited)
 
+    # Assignment and subscription.
+
     def assign(self, partitions: Iterable[tuple[str, int]], *, start: Start | None = None) -> None:
         """Read exactly these partitions.
 
@@ -295,6 +296,94 @@ class Consumer(ConsumerPositions):
         """Return the subscribed topics. For a pattern, these are the topics that match it."""
         return list(self._group.topics) if self._group is not None else []
 
+    # Positions.
+
+    async def partitions_of(self, topic: str) -> list[TopicPartition]:
+        """Return all partitions of a topic.
+
+        Args:
+            topic: The name of the topic.
+
+        Raises:
+            BrokerError: The topic does not exist.
+        """
+        await self._view.refresh([topic])
+        view = self._view.topics.get(topic)
+        if view is None:
+            raise self._view.errors.get(topic) or NoBrokerError(f"the metadata of topic {topic} is not available yet")
+        return [TopicPartition(topic, index) for index in range(len(view.leaders))]
+
+    def seek(self, where: tuple[str, int], offset: Start) -> None:
+        """Continue a partition at another position.
+
+        Args:
+            where: An assigned partition, as (topic, number).
+            offset: An offset, "earliest", "latest" or "committed".
+        """
+        if offset == "committed":
+            self._require_group()
+        self._reader.seek(TopicPartition(*where), offset)
+
+    def pause(self, where: tuple[str, int]) -> None:
+        """Return no records of a partition until `resume`.
+
+        Args:
+            where: An assigned partition, as (topic, number).
+        """
+        self._reader.pause(TopicPartition(*where))
+
+    def resume(self, where: tuple[str, int]) -> None:
+        """Continue a paused partition at its position.
+
+        Args:
+            where: An assigned partition, as (topic, number).
+        """
+        self._reader.resume(TopicPartition(*where))
+
+    @property
+    def paused(self) -> list[TopicPartition]:
+        """Return the paused partitions."""
+        return [where for where, position in self._reader.positions.items() if position.paused]
+
+    @property
+    def assignment(self) -> list[TopicPartition]:
+        """Return the assigned partitions."""
+        return list(self._reader.positions)
+
+    def position(self, where: tuple[str, int]) -> int | None:
+        """Return the offset of the next record of a partition, or None while it is not known yet.
+
+        Args:
+            where: An assigned partition, as (topic, number).
+        """
+        offset = self._reader.assigned(TopicPartition(*where)).next_offset
+        return offset if offset >= 0 else None
+
+    def lag(self, where: tuple[str, int]) -> int | None:
+        """Return the number of records up to the last known end, or None while that is not known yet.
+
+        Args:
+            where: An assigned partition, as (topic, number).
+        """
+        position = self._reader.assigned(TopicPartition(*where))
+        if position.next_offset < 0 or position.end_offset < 0:
+            return None
+        return max(position.end_offset - position.next_offset, 0)
+
+    async def offsets(self, queries: Mapping[tuple[str, int], OffsetSpec | int]) -> dict[TopicPartition, OffsetAndTime]:
+        """Look up offsets by name, or by a timestamp in milliseconds.
+
+        Args:
+            queries: For each (topic, partition), an `OffsetSpec` or a timestamp in milliseconds.
+
+        Raises:
+            BrokerError: A leader refuses the request.
+        """
+        if any(self._view.leader(*where).node_id < 0 for where in queries):
+            await self._view.refresh(sorted({topic for topic, _ in queries}))
+        offsets = await find_offsets(self._view, queries, self._reader.isolation_level)
+        return {TopicPartition(*where): offset for where, offset in offsets.items()}
+
     async def commit(self, offsets: Positions | None = None) -> None:
         """Commit offsets for the group. They are durable when this returns.
 
@@ -334,6 +423,8 @@ class Consumer(ConsumerPositions):
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         # The reader retries. A longer wait would delay its other partitions.
         return await self._require_group().committed(partitions, LOOK_UP_MAX_WAIT_S)
+
+    # Reading.
 
     async def poll(self, timeout_s: float = 1.0, max_records: int = 500) -> list[ConsumerRecord]:
         """Return records as soon as there are any.
@@ -409,6 +500,13 @@ class Consumer(ConsumerPositions):
                     if self._group.due(now_s):
                         break
                 records = self._reader.take_records(1)
+
+    # Internals.
+
+    def _require_group(self) -> GroupSession:
+        if self._group is None:
+            raise ClientError("this consumer has no group; create it with Consumer(..., group_id=...)")
+        return self._group
 
     def _check(self) -> None:
         self._background.check()

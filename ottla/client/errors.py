@@ -1,6 +1,6 @@
 """The SDK's exceptions. Broker errors have Kafka's error code; `retriable` tells whether a retry can help."""
 
-from typing import Any, cast
+from typing import Any, Protocol, cast
 
 import grpc
 import grpc.aio
@@ -257,3 +257,14 @@ def code_name(code: int) -> str:
         return ErrorCode(code).name
     except ValueError:
         return f"error {code}"
+
+
+class _HasError(Protocol):
+    @property
+    def error(self) -> common_pb2.Error: ...
+
+
+def raise_error(response: _HasError) -> None:
+    """Raise BrokerError if a response, or a part of one, has an error."""
+    if response.error.code or response.error.message:
+        raise BrokerError(response.error)
