@@ -1,8 +1,26 @@
 """A broker's registration, lease renewal and controlled shutdown.
 
-A broker whose lease the controller has not confirmed for a session timeout refuses to serve its partitions, because
-another node may lead them by now (bugs.md I7). The only voter of a quorum is an exception: no other node can elect
-leaders.
+The controller gives the partitions of a silent broker to others. That broker may be cut off and never learn of it, so
+it serves only while it has a *lease*: for a session timeout after each heartbeat that the controller has answered.
+
+    state            the broker sends                    until the controller answers
+    unregistered     RegisterBrokerRequest               BrokerRegistered, with the broker epoch of this process
+    fenced           BrokerHeartbeat(metadata_offset)    not `fenced`: the broker has applied its own registration
+    unfenced         BrokerHeartbeat                     `fenced`, for example after `wants_fence` for a failed disk
+    asking to stop   BrokerHeartbeat(asks_to_stop)       no `stop_obstacle`: the cluster can spare this broker
+    leaving          BrokerHeartbeat(wants_shutdown)     `may_stop`: its leaderships have moved
+
+A fenced broker may neither lead nor be in an ISR. If the controller refuses its broker epoch, it registers again.
+
+This must never happen:
+
+- A broker still serves when the controller has found its lease expired (bugs.md I7). So the broker counts from the
+  sending of a heartbeat, and the controller from its arrival. The only voter of a quorum is an exception: no other
+  node can elect leaders.
+- A renewed lease lets a broker serve in roles that it has lost meanwhile. An answer counts only once this node has
+  applied the metadata that the controller had committed by then (`ControllerClient.call`).
+- A former controller keeps the full lease that it has granted to itself. Its successor waits only briefly for it, so
+  `deposed` shortens that lease.
 """
 
 import asyncio

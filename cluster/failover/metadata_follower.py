@@ -1,7 +1,25 @@
 """Applies each new metadata image to this broker's replicas: the broker's side of failover.
 
-Roles change in the same step in which an image arrives, so no client is served in a role that the newest image does
-not give this broker. Only disk work happens later: creating and deleting logs.
+The controller sends a broker no commands. It commits records, every node builds the same images from them, and
+`local_changes` compares the old image with the new one. A replica on this broker is in one of these states:
+
+    missing     It is assigned to this broker, but its log is not ready yet. It has no role.
+    serving     It leads or follows. Each new leader epoch gives it its role again (`_begin_epoch`).
+    leaving     It is no longer assigned. It has no role, and its log waits to be deleted or set aside.
+    suspended   It has no role while its log is being replaced (`suspended`). Then it is missing.
+
+`metadata_changed` changes the roles, without an `await`. The task `follow_metadata` does the disk work afterwards: it
+removes the logs of leaving replicas, stores the position of the applied metadata, and creates the missing logs.
+A failover needs none of that, because the new leader already has its log.
+
+This must never happen:
+
+- A client is served in a role that the newest image does not give this broker. So roles change in the same step in
+  which the image arrives.
+- A restarted broker takes a role from the outdated images that it replays. It waits for `start_following`.
+- A log is deleted because the quorum has lost metadata, for example after a restore from an older copy. If an image
+  does not continue the position that this node had applied, logs that it does not name are kept as stray logs.
+- A new log accepts records before that position is durable. The next start could not recognise such a loss.
 """
 
 import asyncio

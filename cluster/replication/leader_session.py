@@ -1,4 +1,25 @@
-"""The leader's side of a replication stream, with one session per follower broker."""
+"""The leader's side of a replication stream: one session sends a follower broker all partitions that it follows here.
+
+In Kafka, followers fetch. Here a follower subscribes once, and the leader pushes each append (`frames` has the fields):
+
+    follower                                  leader
+    Subscribe(epoch, end of its log)    ->    compares the two logs (`_subscribe`)
+                                        <-    PartitionData(diverged_at or error): no subscription; or else
+                                        <-    PartitionData(batches, high watermark), after each append
+    ReplicaAck(flushed_offset)          ->    may advance the high watermark, or let the follower join the ISR
+
+A subscription is *idle* until an append makes it *ready*. After a commit it is usually *delayed*, so that the next
+records can carry the new high watermark (`subscription`). It is *closed* when the follower unsubscribes, the leader
+epoch ends, a read fails or the stream breaks. Each frame takes data from the ready subscriptions in turn.
+While `WINDOW_BYTES` are sent and not yet appended, no more records are sent: a slow follower cannot fill our memory.
+
+This must never happen:
+
+- A follower whose log differs from ours gets records, or counts for the high watermark. So `_subscribe` compares first.
+- A record counts as replicated before the follower has flushed it. `_acked` uses only the flushed offset.
+- A subscription is used in a later leader epoch. `_acked` and `_next_data` compare the epoch each time.
+- A leader with a damaged log makes a follower truncate, although that follower may have the only intact copy.
+"""
 
 import asyncio
 from collections.abc import Mapping

@@ -1,4 +1,27 @@
-"""The follower's side of replication: one fetcher per leader broker, with many partitions on its stream."""
+"""The follower's side of replication: one fetcher per leader broker, with many partitions on its stream.
+
+Despite Kafka's name, it sends no fetch requests: it subscribes, and the leader pushes (`leader_session`). A followed
+partition is in one of four states:
+
+    state        what happens                                                         next state
+    due          `_send` sends Subscribe with the end and the last epoch of the log   subscribed
+    subscribed   PartitionData with batches: append them, and request a flush.        subscribed
+                 After the flush, `_send` sends a ReplicaAck
+                 PartitionData with `diverged_at`                                     diverged
+                 an error of the leader, or of the append                             paused
+    diverged     `_truncate_diverged` removes the records that the leader lacks       due
+    paused       a timer runs; repeated errors make it longer                         due
+
+A new leader epoch or a new stream makes a partition due again. A log that ends before the leader's start begins again
+there. A compacted log that cannot be continued safely is replaced by a new copy (`_copy_again`).
+
+This must never happen:
+
+- The leader is told that records are flushed before they are. It would acknowledge them to the producer.
+- Data of an ended subscription is appended. Each subscription has a new number, and `_receive` drops other numbers.
+- A batch is appended after its predecessor has failed, which would leave a gap. A failure ends the subscription.
+- A log is truncated for a leader that has been replaced. After each `await`, the subscription is checked again.
+"""
 
 import asyncio
 import logging

@@ -16,6 +16,13 @@ records of that epoch may have been replaced by committed ones of an earlier epo
 Without a witness the election is unclean. It then needs `unclean.leader.election.enable` or an operator, unless nobody
 could do better than the controller: see `LeaderlessPartition.recovers_from_all`.
 
+So a partition usually passes these states (`Awaited` has all). The question is GetLogEnds, the answer LogEnds:
+
+    no witness        waits without a limit for an eligible replica, or for an operator
+    not confirmed     waits up to `eligible.leader.wait.ms` for a second witness
+    confirmed         waits up to `ANSWER_WAIT_MS` for the other running replicas, whose logs may be longer
+    elected           RecoverPartitions has made the winner the leader, and the only member of the ISR
+
 This must never happen: a follower truncates a committed record without keeping a copy. So an election that is not
 confirmed sets the partition's `unclean_epoch`. `tests/model/replication.pml` checks these rules.
 """
