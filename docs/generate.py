@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from docs import messages, openapi
+from docs import messages, openapi, transcripts
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.settings.node_config import NOT_KEYS, NodeConfig
 from ottla.cluster.settings.sources import environment_name
@@ -294,10 +294,15 @@ def _links(entries: Sequence[Mapping[str, Any]], indent: str) -> str:
 
 
 if __name__ == "__main__":
-    INDEX.write_text(index_page(), encoding="utf-8")
-    TARGET.write_text(document(), encoding="utf-8")
-    KAFKA.write_text(kafka_page(), encoding="utf-8")
-    RIGHTS.write_text(rights_page(), encoding="utf-8")
-    messages.TARGET.write_text(messaging_page(), encoding="utf-8")
-    openapi.TARGET.write_text(openapi.openapi_document(), encoding="utf-8")
-    sys.stdout.write(f"wrote {INDEX}, {TARGET}, {KAFKA}, {RIGHTS}, {messages.TARGET} and {openapi.TARGET}\n")
+    pages = {
+        INDEX: index_page(),
+        TARGET: document(),
+        KAFKA: kafka_page(),
+        RIGHTS: rights_page(),
+        messages.TARGET: messaging_page(),
+        openapi.TARGET: openapi.openapi_document(),
+        transcripts.TARGET: transcripts.transcripts_page(),
+    }
+    for path, text in pages.items():
+        path.write_text(text, encoding="utf-8")
+        sys.stdout.write(f"wrote {path}\n")

@@ -2,6 +2,7 @@
 
 import json
 import re
+import tokenize
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -40,6 +41,18 @@ def test_tests_that_documents_name_exist() -> None:
     assert named
     missing = [f"{path}::{name}" for path, name in named if f"def {name}(" not in (ROOT / path).read_text("utf-8")]
     assert not missing
+
+
+def test_the_names_in_the_tour_exist_in_their_files() -> None:
+    tour = ROOT / "docs/concepts/tour.md"
+    stops = re.findall(r"^\d+\. \[(\S+)\]\(\.\./\.\./\1\)(.*(?:\n .*)*)", tour.read_text("utf-8"), re.MULTILINE)
+    assert len(stops) == 14 + 5, "the page says that it has fourteen files and five stages"
+    missing = []
+    for path, text in stops:
+        with tokenize.open(ROOT / path) as source:
+            names = {token.string for token in tokenize.generate_tokens(source.readline) if token.type == tokenize.NAME}
+        missing += [f"{path}: {name}" for name in CODE.findall(text) if name not in names]
+    assert missing == []
 
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: path.relative_to(ROOT).as_posix())
