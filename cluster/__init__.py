@@ -1,4 +1,4 @@
-"""A node: its broker, its member of the metadata quorum, and its listeners. README.md lists the packages.
+"""A node: its broker, its member of the metadata quorum, and its listeners. docs/ARCHITECTURE.md lists the packages.
 
-Start with `node/node.py`, which assembles them, and `services/produce.py`, which shows the path of a record.
+Start with docs/concepts/tour.md, which leads through the central files of this package, `kraft` and `storage`.
 """
