@@ -117,6 +117,10 @@ class _FixedJitter(random.Random):
         choices = range(start) if stop is None else range(start, stop, step)
         return choices[int(self.fraction * len(choices))]
 
+    def randint(self, a: int, b: int) -> int:
+        # From Python 3.14 on, the inherited method does not call `randrange`.
+        return self.randrange(a, b + 1)
+
 
 class RecordedCluster(SimCluster):
     """Three nodes whose messages and changes of state become `lines`."""
