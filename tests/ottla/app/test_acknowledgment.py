@@ -8,6 +8,7 @@ import pytest
 from ottla import Ack, Acknowledgment, App, Drop, Message, Retry
 from ottla.retries.core import engine
 from ottla.testing import TestApp
+from ottla.testing.running_apps import running_apps
 
 
 def collector(app: App, size: int, written: list[str], **settings: object) -> None:
@@ -80,18 +81,23 @@ def test_the_log_names_the_limit_when_no_record_can_be_handled(
 
 
 def test_another_thread_may_acknowledge_a_record() -> None:
-    app, threads = App("billing"), list[threading.Thread]()
+    app, unacknowledged = App("billing"), list[Acknowledgment]()
 
     @app.listen("orders", ack=Ack(manual=True))
     def handle(acknowledgment: Acknowledgment) -> None:
-        thread = threading.Timer(0.05, acknowledgment.ack)
-        threads.append(thread)
-        thread.start()
+        unacknowledged.append(acknowledgment)
 
     with TestApp(app) as test:
-        test.send("orders", ["one", "two"])
-        test.settle()
-    assert len(threads) == 2
+        cluster = running_apps().cluster
+        test.send("orders", [("ann", "acknowledged"), ("ann", "not acknowledged")])
+        test.advance("1s")
+        (acknowledgment,) = unacknowledged
+        thread = threading.Thread(target=acknowledgment.ack)
+        thread.start()
+        thread.join()
+        test.advance("1s")
+        assert len(unacknowledged) == 2
+    assert [position.offset for position in cluster.committed["billing"].values()] == [1]
 
 
 def test_drop_acknowledges_the_record() -> None:

@@ -9,7 +9,7 @@ from ottla.topic_files.exporting import export
 from ottla.topic_files.formatting import to_toml
 from ottla.topic_files.model import ClusterSnapshot, TopicFileError
 from ottla.topic_files.parsing import parse
-from tests.ottla.topic_files.test_planning import described
+from tests.ottla.topic_files.described_topic import described
 
 READER = AclFields(ResourceKind.TOPIC, PatternType.LITERAL, "t", "User:a", "*", Operation.READ, Permission.ALLOW)
 SHAPE = {"partitions": "3", "replicas": "3"}

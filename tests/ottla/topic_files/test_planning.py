@@ -1,21 +1,12 @@
 """Which differences need a confirmation, and which ones are only created."""
 
-from collections.abc import Mapping
-
 import pytest
 
 from ottla.kraft.metadata.acls import Acl, AclFields, ResourceKind
-from ottla.kraft.metadata.config_definitions import TOPIC_KEYS
-from ottla.topic_files.model import ClusterSnapshot, DescribedTopic, TopicFile
+from ottla.topic_files.model import ClusterSnapshot, TopicFile
 from ottla.topic_files.parsing import parse
 from ottla.topic_files.planning import NO_AUTHORIZER, creations, plan
-
-
-def described(own: Mapping[str, str] | None = None, **inherited: str) -> DescribedTopic:
-    """Return a topic with 3 partitions and 3 replicas. The keywords are defaults, such as `retention_ms`."""
-    defaults = {key: definition.default_text for key, definition in TOPIC_KEYS.items()} | {"min.insync.replicas": "2"}
-    defaults |= {key.replace("_", "."): value for key, value in inherited.items()}
-    return DescribedTopic(3, 3, own or {}, {key: defaults[key] for key in defaults.keys() - (own or {}).keys()})
+from tests.ottla.topic_files.described_topic import described
 
 
 def acl(text: str) -> Acl:
