@@ -8,9 +8,11 @@ trap 'rm -rf "$logs"' EXIT
 times=()
 failed=()
 
-# Our own CI has ../shared, and every program. There, a test that skips for lack of one is a failure.
+# The folder of optional test tools (docs/contributing/testing.md). A machine that has it must have every program:
+# there, a test that skips for lack of one is a failure.
+export OTTLA_TEST_TOOLS=${OTTLA_TEST_TOOLS:-$PWD/../shared}
 options=(--durations 10 --tb short)
-if test -d ../shared; then options+=(--require-needs); fi
+if test -d "$OTTLA_TEST_TOOLS"; then options+=(--require-needs); fi
 
 # run_pytest WORKERS OPTION ...
 run_pytest() { .venv/bin/pytest -q -n "$1" --dist worksteal "${options[@]}" --ignore tests/tidy "${@:2}"; }

@@ -15,9 +15,9 @@ import pytest
 from ottla.chaos.targets.lossy_file_system import can_mount
 from tests.support.tracked import ROOT
 
-SHARED = ROOT.parent / "shared"
-"""The maintainers' folder with other projects' test suites. A plain clone lacks it."""
-WINDOWS_PYTHON = SHARED / "tools/windows-python"
+TEST_TOOLS = Path(os.environ.get("OTTLA_TEST_TOOLS") or ROOT / "build/test-tools").resolve()
+"""The optional folder with other projects' test suites, and with tools that no package has."""
+WINDOWS_PYTHON = TEST_TOOLS / "tools/windows-python"
 """Runs CPython for Windows under Wine."""
 SKIP_PREFIX = "needs "
 
@@ -91,9 +91,9 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "ruby": partial(_installed, "ruby", "grpc_tools_ruby_protoc"),
     "rust": partial(_installed, "cargo"),
     "seaweedfs": partial(_installed, "weed"),
-    "shared": SHARED.exists,
     "spin": partial(_installed, "spin", "gcc"),
     "systemd": _can_boot_hosts,
+    "test-tools": TEST_TOOLS.exists,
     "wine": lambda: _installed("wine") and WINDOWS_PYTHON.exists(),
 }
 

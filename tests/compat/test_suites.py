@@ -1,4 +1,4 @@
-"""Other people's client tests (`../shared/suites`): all that pass on Apache Kafka pass here, less the exceptions in
+"""Other people's client tests (in OTTLA_TEST_TOOLS): all that pass on Apache Kafka pass here, less the exceptions in
 README.md.
 """
 
@@ -16,12 +16,12 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.settings import KAFKA_TIMEOUTS
-from tests.needs import SHARED
+from tests.needs import TEST_TOOLS
 
 LIMIT_S = 45 * 60.0
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(LIMIT_S), pytest.mark.needs("shared")]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(LIMIT_S), pytest.mark.needs("test-tools")]
 
-COMPARE = SHARED / "suites" / "compare"
+COMPARE = TEST_TOOLS / "suites" / "compare"
 SUITES = ("kcat", "kafka-python", "java-tools", "librdkafka")
 # The settings of the baselines.
 SETTINGS = {
