@@ -24,7 +24,7 @@ class HealthWatch:
 
     def __init__(self, driver: RaftDriver, clock: Clock, static: Mapping[str, str], heartbeat_interval_ms: int) -> None:
         self.health = HEALTHY
-        self.last_announced: Callable[[], Health] = lambda: HEALTHY
+        self.last_announced: Callable[[], Health]
         """Returns what this node's broker has last heard from a controller."""
         self._driver = driver
         self._now_ms = clock.now_ms

@@ -168,12 +168,12 @@ class QuorumController:
         """Runs when this node has lost leadership."""
         self.on_fence: Callbacks[int, str] = Callbacks()
         """Runs with a broker's id and the cause when this controller decides to fence it."""
-        self.in_use: Callable[[int], frozenset[tuple[UUID, int]]] = lambda _: frozenset()
+        self.in_use: Callable[[int], frozenset[tuple[UUID, int]]]
         """Returns the partitions led by a broker that receive records, as far as this node knows. They get a new leader
         before all others.
         """
-        self.compare_logs: Callable[[Collection[tuple[str, int]]], Awaitable[tuple[ComparedLogs, ...]]] | None = None
-        """Asks the replicas of these partitions for their logs. Without it, every unclean election is refused."""
+        self.compare_logs: Callable[[Collection[tuple[str, int]]], Awaitable[tuple[ComparedLogs, ...]]]
+        """Asks the replicas of these partitions for their logs."""
         self.registering: list[int] = []
         """The nodes whose registrations wait until no partition relies on their previous processes."""
         self.bootstrap = Bootstrap()
@@ -203,7 +203,6 @@ class QuorumController:
         self._clocks = BrokerClocks()
         self._elected = asyncio.Event()
         self._wake = asyncio.Event()
-        metadata.on_change.add(self._metadata_changed)
         driver.on_leadership.add(self._leadership_changed)
 
     @property
@@ -244,13 +243,14 @@ class QuorumController:
             elif isinstance(request, ElectLeaders) and request.unclean and self.active:
                 # The caller may have applied entries that this node has not yet.
                 await self._driver.read()
-                compared = await self.compare_logs(request.partitions) if self.compare_logs else ()
+                compared = await self.compare_logs(request.partitions)
                 request = msgspec.structs.replace(request, compared=compared)
             return await self._handle(request)
         except NotLeaderError as error:
             raise NotControllerError(str(error)) from error
 
-    def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
+    def metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
+        """Note since when each broker has been present."""
         self._presence.note(old, new, self._now_ms())
 
     def _leadership_changed(self, fact: LeadershipFact) -> None:

@@ -83,9 +83,10 @@ class BrokerLease:
         self.on_registration: Callbacks[()] = Callbacks()
         """Runs when the broker has a new broker epoch."""
         clock.on_compared.add(self.renew_soon)
-        self.is_only_voter: Callable[[], bool] = lambda: False
+        self.is_only_voter: Callable[[], bool]
         """Returns whether this node is the active controller of a quorum without other voters."""
-        self.has_damage: Callable[[], bool] = lambda: False
+        self.has_damage: Callable[[], bool]
+        """Returns whether a log of this node has damage that is not repaired yet."""
         self._controller = controller
         self._incarnation = incarnation
         self._metadata = metadata
@@ -125,7 +126,7 @@ class BrokerLease:
         """The degraded brokers, as of the controller's last answer."""
         self.on_health: Callbacks[Health] = Callbacks()
         """Runs when `health` has changed."""
-        self.measure: Callable[[], Measurements] = Measurements
+        self.measure: Callable[[], Measurements]
         """Returns the measurements for a heartbeat."""
         self.registered = asyncio.Event()
         self.unfenced = asyncio.Event()

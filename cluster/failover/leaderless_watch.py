@@ -130,7 +130,10 @@ class LeaderlessWatch:
         self._lines = RateLimitedLogger(log)
         self._waits: dict[tuple[UUID, int], _WaitState] = {}
         self._changed = asyncio.Event()
-        metadata.on_change.add(lambda _old, _new: self._changed.set())
+
+    def metadata_changed(self) -> None:
+        """Look for partitions without a leader again."""
+        self._changed.set()
 
     # The replica's side.
 

@@ -1,14 +1,17 @@
-"""Assembles a node's parts: metadata quorum, controller, replicas and services. Client listeners are not included.
+"""Assembles a node's parts. Client listeners are not included, and `Lifecycle` starts and stops the parts.
+
+The centre is the metadata quorum, the controller, the broker lease and the replicas. Groups and the services for client
+requests build on it. Transactions, share groups, object storage and messaging are optional: the centre only calls
+their callbacks. `_metadata_changed` and `_connect_events` show in which order the parts react.
 
 Time comes from the event loop, and all other external dependencies come through `BrokerEnvironment`, so that the
-simulator runs this same class (docs/ARCHITECTURE.md). `Lifecycle` starts and stops it.
+simulator runs this same class (docs/ARCHITECTURE.md).
 """
 
 import random
 
-from ottla.cluster.clocks.cluster_clock import ClusterClock, EarliestClock
+from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.coordination.runtime import CoordinatorService
-from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.controller_client import ControllerClient
@@ -19,40 +22,25 @@ from ottla.cluster.failover.isr_channel import IsrChannel
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.leaderless_watch import LeaderlessWatch
 from ottla.cluster.failover.log_replacement import LogReplacement
-from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
 from ottla.cluster.failover.stop_permission import StopPermission
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.membership import directory_id
 from ottla.cluster.membership.cluster_joiner import ClusterJoiner, Identity
 from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
 from ottla.cluster.membership.lineage import lineage
 from ottla.cluster.membership.quorum_port import QuorumPort
 from ottla.cluster.membership.quorum_service import QuorumService
-from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
-from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
-from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
-from ottla.cluster.messaging.consumers.group_topics import GroupTopics
-from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
-from ottla.cluster.messaging.consumers.member_notifier import MemberNotifier
-from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
-from ottla.cluster.messaging.consumers.pull_service import PullService
-from ottla.cluster.messaging.consumers.retry_log_deleter import RetryLogDeleter
-from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
-from ottla.cluster.messaging.delays.delay_leader import DelayLeader
-from ottla.cluster.messaging.delays.delay_service import DelayService
-from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService
-from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
-from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.node.environment import BrokerEnvironment
+from ottla.cluster.node.messaging_services import MessagingServices
 from ottla.cluster.node.opened_storage import open_storage
 from ottla.cluster.node.share_services import ShareServices
+from ottla.cluster.node.transaction_services import TransactionServices
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.peers.address_book import AddressBook
@@ -69,7 +57,7 @@ from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
 from ottla.cluster.security.authorization.standard_authorizer import StandardAuthorizer
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService, ProducerIdManager
-from ottla.cluster.services.coordinator_locator import CoordinatorLocator, TransactionCoordinatorLocator
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
@@ -80,16 +68,9 @@ from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
-from ottla.cluster.services.transactions.admin import TransactionAdminService
-from ottla.cluster.services.transactions.markers import MarkerSender, MarkerWriter
-from ottla.cluster.services.transactions.open_transactions import OpenTransactionService
-from ottla.cluster.services.transactions.service import TransactionService
-from ottla.cluster.settings.cgroup_limits import memory_share
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.settings.endpoints import PEER, Endpoint, parse_voters
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.cluster.transactions.coordinators import TransactionCoordinators
-from ottla.common.node_log import get_logger
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.health_watch import HealthWatch
 from ottla.kraft.metadata.controller import Controller
@@ -135,19 +116,21 @@ class Broker:
         self._make_replicas()
         self._make_groups()
         self._make_services()
-        self._make_transactions()
+
+        self.transactions = TransactionServices(self)
         self.shares = ShareServices(self)
         self._make_object_storage()
-        self._make_publishing()
-        self._make_deliveries()
+        self.messaging = MessagingServices(self, self.transactions)
         self._make_reporting()
+
         self.coordinator_services: list[CoordinatorService] = [
             self.coordinators,
-            self.delays,
-            self.transaction_coordinators,
+            self.messaging.delays,
+            self.transactions.coordinators,
             self.shares,
         ]
-        self._connect()
+        self._connect_queries()
+        self._connect_events()
 
     @classmethod
     async def open(
@@ -304,7 +287,6 @@ class Broker:
             lease=self.lease,
             clock=self.clock,
         )
-        self.rpc.find_relay = self.health_monitor.find_relay
         self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease, self.health_monitor)
         config = DynamicConfig(self.node_id, self.metadata, self.config.static)
         copies = ReplicaCopies(self.replicas, self.metadata, self.rpc)
@@ -354,31 +336,6 @@ class Broker:
         )
         self.producer_ids = ProducerIdManager(self.controller_client, self.incarnation)
 
-    def _make_transactions(self) -> None:
-        """Create the transaction coordinators, their service, and the parts that send and append markers."""
-        config = DynamicConfig(self.node_id, self.metadata, self.config.static)
-        coordinators = TransactionCoordinators(self.replicas, self.partitions, self.clock, config, self.producer_ids)
-        location = TransactionCoordinatorLocator(self.admin, self.advertised_metadata, self.leader_liveness)
-        self.transaction_coordinators, self.transaction_location = coordinators, location
-        self.transactions = TransactionService(
-            coordinators, location, self.group_location, self.admin, self.rpc, self.authorizer
-        )
-        self.markers = MarkerWriter(self.partitions, self.coordinators, self.clock, self.authorizer)
-        self.transaction_admin = TransactionAdminService(
-            self.transactions, coordinators, location, self.admin, self.rpc
-        )
-        self.open_transactions = OpenTransactionService(
-            partitions=self.partitions,
-            coordinators=coordinators,
-            groups=self.coordinators,
-            markers=self.markers,
-            metadata_view=self.admin,
-            rpc=self.rpc,
-            clock=self.clock,
-            authorizer=self.authorizer,
-        )
-        self.marker_sender = MarkerSender(coordinators, self.markers, self.admin, self.rpc)
-
     def _make_object_storage(self) -> None:
         dependencies = StorageDependencies(
             config=self.config,
@@ -388,69 +345,16 @@ class Broker:
             driver=self.driver,
             controller=self.controller,
             controller_client=self.controller_client,
-            transactions=self.transaction_coordinators,
+            transactions=self.transactions.coordinators,
             clock=self.clock,
             rng=self.environment.rng,
             disk=self.environment.disk,
             open_store=self.environment.open_store,
         )
         self.object_storage = ObjectStorageService(dependencies, self.rpc, self.controller_location)
-        self.admin.check_store = self.object_storage.check_store
 
     def _remote_tier(self) -> RemoteTier:
         return self.object_storage.runtime
-
-    def _make_publishing(self) -> None:
-        """Create the services with which any node accepts records for any partition."""
-        settings = TopicSettings(self.node_id, self.config.static)
-        self.publish = PublishService(
-            self.node_id,
-            PublishLeader(self.produce, self.transactions),
-            self.admin,
-            self.rpc,
-            self.authorizer,
-            settings,
-        )
-        clock = EarliestClock(self.clock)
-        self.delay_leader = DelayLeader(self.replicas, self.partitions, clock, self.metadata)
-        self.delays = DelayService(
-            self.delay_leader, self.publish, self.admin, self.rpc, clock, settings, self.partitions
-        )
-        self.atomic_publish = AtomicPublishService(
-            self.publish, self.transaction_coordinators, self.transaction_location, self.rpc
-        )
-
-    def _make_deliveries(self) -> None:
-        """Create the consumers for clients without an SDK, and the parts with which they reach other nodes."""
-        leaders = PartitionLeaderClient(
-            self.admin, self.partitions, self.fetch, self.offsets, self.delete_records, self.rpc
-        )
-        self.metadata.on_change.add(leaders.end_outdated_reads)
-        dependencies = ConsumerDependencies(
-            incarnation=self.incarnation,
-            lease=self.lease,
-            metadata_view=self.admin,
-            side_topics=GroupTopics(self.admin),
-            groups=GroupCoordinatorClient(self.groups, self.group_location, self.metadata, self.rpc),
-            leaders=leaders,
-            fetch=self.fetch,
-            publish=self.publish,
-            clock=EarliestClock(self.clock),
-            rng=self.environment.rng,
-            join_limiter=JoinLimiter(),
-            service_epoch=ServiceEpoch(self.admin),
-            timetable=CoarseTimers(),
-            lines=RateLimitedLogger(get_logger("consumers"), LASTING_S),
-            authorizer=self.authorizer,
-            counters=self.environment.counters.consumers,
-        )
-        self.deliveries = ConsumerRegistry(dependencies, memory_share(self.config))
-        self.pulls = PullService(
-            self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc, self.authorizer
-        )
-        self.retry_log_deleter = RetryLogDeleter(dependencies, self.coordinators, self.admin)
-        self.groups.retry_logs = self.retry_log_deleter
-        self.member_notifier = MemberNotifier(self.coordinators, self.deliveries, self.rpc)
 
     def _make_reporting(self) -> None:
         """Create the parts that report measurements of this node and the cluster."""
@@ -459,39 +363,55 @@ class Broker:
         )
         self.survey = ClusterCollector(self.reporter, self.rpc, self.metadata, self.clock)
 
-    def _connect(self) -> None:
-        """Connect events to their handlers, which run in this order.
+    def _connect_queries(self) -> None:
+        """Give each part the functions with which it asks a part that is created later.
 
-        Replicas take their roles before the requests that wait for a leader are woken. Coordinators open and close
-        their shards before `pulls` asks for them, and before the replicas fail the appends that the shards wait for.
+        None of them has a default, because a missing line here would then switch a safeguard off without an error.
         """
-        self.controller.on_deposed.add(self.lease.deposed)
+        self.rpc.find_relay = self.health_monitor.find_relay
+        self.health_watch.last_announced = lambda: self.lease.health
+        self.controller.in_use = self.replicas.in_use
+        self.controller.compare_logs = self.leaderless.compare_logs
         self.lease.is_only_voter = self.controller.is_only_voter
         self.lease.has_damage = self.repairs.has_damage
+        self.lease.measure = self.health_monitor.measurements
+        self.admin.check_store = self.object_storage.check_store
+
+    def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
+        """React to each new metadata image, as Kafka's `BrokerMetadataPublisher` does."""
+        self.controller.metadata_changed(old, new)
+        self.leaderless.metadata_changed()
+        self.messaging.leaders.end_outdated_reads(old, new)
+        self.recently_fenced.metadata_changed(old, new)
+        # Replicas become leaders and followers here, and `follower.on_roles` runs.
+        self.follower.metadata_changed(old, new)
+        # Only then are the requests woken that wait for a new leader, which may be this node.
+        self.leader_liveness.metadata_changed(old, new)
+        self.messaging.publish.rounds.abandon_old_leaders(old, new)
+
+    def _connect_events(self) -> None:
+        """Connect events to their handlers, which run in this order.
+
+        Coordinators open and close their shards before `pulls` asks for them, and before the replicas fail the appends
+        that the shards wait for.
+        """
+        self.metadata.on_change.add(self._metadata_changed)
+        self.controller.on_deposed.add(self.lease.deposed)
         self.links.on_death.add(self.driver.peer_unreachable)
         self.links.on_death.add(self.controller.peer_unreachable)
         self.links.on_change.add(self.leader_liveness.wake_waiters)
-        self.controller.in_use = self.replicas.in_use
-        self.controller.compare_logs = self.leaderless.compare_logs
-        self.metadata.on_change.add(self.recently_fenced.metadata_changed)
-        self.metadata.on_change.add(self.follower.metadata_changed)
-        self.metadata.on_change.add(self.leader_liveness.metadata_changed)
-        self.metadata.on_change.add(self.publish.rounds.abandon_old_leaders)
         for service in self.coordinator_services:
             self.follower.on_roles.add(service.roles_changed)
             self.lease.on_end.add(service.lease_ended)
         self.follower.on_roles.add(self.object_storage.roles_changed)
-        self.follower.on_roles.add(self.pulls.roles_changed)
-        self.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)
+        self.follower.on_roles.add(self.messaging.pulls.roles_changed)
         self.clock.on_compared.add(self.housekeeping.correct_times)
         self.lease.on_registration.add(self.replicas.registered_again)
         self.lease.on_begin.add(self.follower.lease_began)
         self.lease.on_end.add(self.replicas.lease_ended)
-        self.lease.on_service.add(self.deliveries.service_changed)
+        self.lease.on_service.add(self.messaging.deliveries.service_changed)
+        self.lease.on_health.add(self.replicas.health_changed)
+        self.lease.on_health.add(lambda health: self.driver.avoid_as_leaders(health.present().affected()))
         self.driver.on_shortage.add(self.lease.cannot_follow)
         self.replicas.on_log_lost.add(self.lease.give_up)
         self.replicas.disk_guard.on_change.add(self.lease.disk_full)
-        self.lease.measure = self.health_monitor.measurements
-        self.lease.on_health.add(self.replicas.health_changed)
-        self.lease.on_health.add(lambda health: self.driver.avoid_as_leaders(health.present().affected()))
-        self.health_watch.last_announced = lambda: self.lease.health

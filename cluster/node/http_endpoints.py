@@ -98,9 +98,11 @@ class HttpEndpoints:
         self.console.open_console(broker)
         self.console.observe_node(broker, kafka, metrics)
         self._pages |= guarded_pages(pages, broker.authorizer)
-        publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays, lease=broker.lease)
-        atomic = GrpcPublishAtomic(broker.atomic_publish, broker.clock, self.counters.requests)
-        pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer, self.counters.traffic)
+        publish = GrpcPublish(
+            broker.messaging.publish, broker.clock, self.counters.requests, broker.messaging.delays, lease=broker.lease
+        )
+        atomic = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, self.counters.requests)
+        pull = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, self.counters.traffic)
         calls = {
             f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.publish),
             f"{MESSAGING}/PublishAtomic": UnaryCall(pb.PublishAtomicRequest, atomic.publish),

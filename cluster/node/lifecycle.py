@@ -44,15 +44,15 @@ class Lifecycle:
                         broker.log_replacement.run_replacements(),
                         *(service.run_coordinators() for service in broker.coordinator_services),
                         broker.producer_ids.request_blocks(),
-                        broker.marker_sender.send_markers(),
-                        broker.publish.rounds.run_rounds(),
+                        broker.transactions.marker_sender.send_markers(),
+                        broker.messaging.publish.rounds.run_rounds(),
                         broker.housekeeping.run_housekeeping(),
                         broker.repairs.run_repairs(),
                         broker.scrub.run_scrubs(),
                         broker.object_storage.run_when_needed(),
-                        broker.deliveries.run_consumers(),
-                        broker.retry_log_deleter.run_deletions(),
-                        broker.member_notifier.run_member_sweeps(),
+                        broker.messaging.deliveries.run_consumers(),
+                        broker.messaging.retry_log_deleter.run_deletions(),
+                        broker.messaging.member_notifier.run_member_sweeps(),
                         self._join_cluster(),
                     )
                 ]
@@ -110,7 +110,7 @@ class Lifecycle:
     async def _leave(self) -> None:
         """Hand over the partition leaderships, then the quorum leadership."""
         broker = self._broker
-        await broker.deliveries.close(ACKNOWLEDGE_S)
+        await broker.messaging.deliveries.close(ACKNOWLEDGE_S)
         timeout_s = broker.config.controlled_shutdown_timeout_ms / 1000
         if timeout_s <= 0 or not broker.lease.registered.is_set():
             return

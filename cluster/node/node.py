@@ -345,11 +345,11 @@ def grpc_services(
     errors, unsent = PartitionErrors(broker.metadata, listener), SendBudget.of(broker.config.for_listener(listener))
     log_service = GrpcLog(
         listener,
-        GrpcProduce(broker.produce, broker.transactions, errors, broker.clock, requests, memory),
+        GrpcProduce(broker.produce, broker.transactions.service, errors, broker.clock, requests, memory),
         GrpcFetch(broker.fetch, errors, unsent, memory_share(broker.config)),
         broker.offsets,
         broker.producer_ids,
-        broker.transactions,
+        broker.transactions.service,
         errors,
     )
     admin = GrpcAdmin(
@@ -362,7 +362,9 @@ def grpc_services(
         log_dir=log_dir,
         acls=broker.acls,
         users=broker.users,
-        transactions=TransactionServices(broker.transaction_admin, broker.open_transactions, broker.clock),
+        transactions=TransactionServices(
+            broker.transactions.admin, broker.transactions.open_transactions, broker.clock
+        ),
         backups=BackupServices(broker.object_storage, broker.authorizer),
         reached_share_limits=broker.shares.reached_limits,
     )
@@ -371,16 +373,16 @@ def grpc_services(
         broker.groups,
         broker.shares.groups,
         broker.group_location,
-        broker.transactions,
+        broker.transactions.service,
         broker.advertised_metadata,
     )
     messaging = GrpcMessaging(
         listener,
-        GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory, broker.lease),
-        GrpcPublishAtomic(broker.atomic_publish, broker.clock, requests),
-        GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
+        GrpcPublish(broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease),
+        GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests),
+        GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
         GrpcConsume(
-            broker.deliveries,
+            broker.messaging.deliveries,
             broker.admin,
             broker.authorizer,
             broker.environment.counters.traffic,
@@ -420,8 +422,8 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: di
         authorizer=broker.authorizer,
         acls=broker.acls,
         users=broker.users,
-        transactions=broker.transactions,
-        markers=broker.markers,
+        transactions=broker.transactions.service,
+        markers=broker.transactions.markers,
         share_groups=broker.shares.groups,
         share_fetch=broker.shares.fetch,
     )

@@ -47,7 +47,9 @@ class NodeAccess:
         self._folder = folder if (folder / LOCK_FILE).exists() else None
         file = self._audit_file()
         to_topic = config.audit_log_destination == "topic"
-        self._sink: AuditSink | None = AuditTopic(broker.admin, broker.publish, broker.clock) if to_topic else file
+        self._sink: AuditSink | None = (
+            AuditTopic(broker.admin, broker.messaging.publish, broker.clock) if to_topic else file
+        )
         self.audit = AuditLog(broker.node_id, broker.clock, self._sink, file if to_topic else None)
         self._logins = NodeLogins(broker.metadata, broker.clock, self.audit, config.max_failed_logins_per_ip)
         self._tokens: dict[TokenSettings, TokenVerifier] = {}
@@ -84,9 +86,9 @@ class NodeAccess:
         broker.metadata.on_change.add(self._metadata_changed)
         broker.admin.on_change.add(self._audit_change)
         broker.delete_records.on_audit_event.add(self.audit.record_event)
-        broker.transaction_admin.on_audit_event.add(self.audit.record_event)
+        broker.transactions.admin.on_audit_event.add(self.audit.record_event)
         broker.object_storage.on_audit_event.add(self.audit.record_event)
-        broker.markers.on_audit_event.add(self.audit.record_event)
+        broker.transactions.markers.on_audit_event.add(self.audit.record_event)
         broker.groups.audit.on_audit_event.add(self.audit.record_event)
         if isinstance(broker.authorizer, StandardAuthorizer):
             broker.authorizer.on_denial.add(self._audit_denial)

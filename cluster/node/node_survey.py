@@ -128,7 +128,7 @@ class NodeSurvey:
 
     async def _transactions(self) -> TransactionCounts:
         broker, wall_ms = self._broker, self._broker.clock.wall_ms()
-        coordinators, counters = broker.transaction_coordinators.runtime, broker.transaction_coordinators.counters
+        coordinators, counters = broker.transactions.coordinators.runtime, broker.transactions.coordinators.counters
         ages_ms = [
             metadata.age_ms(wall_ms)
             for shard in coordinators.shards()

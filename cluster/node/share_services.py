@@ -1,25 +1,11 @@
 """Assembles the parts of a broker that serve share groups."""
 
 import asyncio
-from typing import Protocol
 
-from ottla.cluster.clocks.cluster_clock import ClusterClock
-from ottla.cluster.failover.broker_lease import BrokerLease
-from ottla.cluster.failover.leader_liveness import LeaderLiveness
-from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.cluster.node.environment import BrokerEnvironment
-from ottla.cluster.peers.rpc import PeerRpc
-from ottla.cluster.replication.replica_manager import ReplicaManager
-from ottla.cluster.security.authorization.authorizer import Authorizer
-from ottla.cluster.services.admin import AdminService
-from ottla.cluster.services.coordinator_locator import CoordinatorLocator, CoordinatorTopic
-from ottla.cluster.services.fetch import FetchService
-from ottla.cluster.services.groups import GroupService
+from ottla.cluster.node.broker_parts import BrokerParts
+from ottla.cluster.services.coordinator_locator import CoordinatorTopic
 from ottla.cluster.services.internal_topic import InternalTopic
-from ottla.cluster.services.offsets import OffsetService
-from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.shares.access import ShareAccess
 from ottla.cluster.services.shares.coordinators import ShareCoordinators
 from ottla.cluster.services.shares.fetch import ShareFetchService
@@ -31,31 +17,9 @@ from ottla.cluster.services.shares.messages import ASK_SHARE_INTENT
 from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
-from ottla.kraft.metadata_cache import MetadataCache
 
 LOADS_PER_STEP = 20
 REACHED_LIMITS_MAX = 10
-
-
-class BrokerParts(Protocol):
-    """The parts of a broker that share groups use."""
-
-    environment: BrokerEnvironment
-    clock: ClusterClock
-    metadata: MetadataCache
-    authorizer: Authorizer
-    rpc: PeerRpc
-    lease: BrokerLease
-    leader_liveness: LeaderLiveness
-    replicas: ReplicaManager
-    partitions: ServedPartitions
-    group_settings: GroupSettingsSource
-    coordinators: Coordinators
-    fetch: FetchService
-    offsets: OffsetService
-    admin: AdminService
-    groups: GroupService
-    group_location: CoordinatorLocator
 
 
 class ShareServices:

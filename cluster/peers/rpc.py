@@ -100,7 +100,7 @@ class PeerRpc:
         self._addresses = addresses
         self.endpoints: dict[str, RpcEndpoint[Any, Any]] = {}
         """The endpoint of each method, by name."""
-        self.find_relay: Callable[[int], int | None] = lambda _: None
+        self.find_relay: Callable[[int], int | None]
         """Returns the node that relays requests to a node; None if they go directly."""
         self._relays = self.register(RELAY, self)
 

@@ -68,7 +68,7 @@ class AdminService(MetadataView):
         self._lines = RateLimitedLogger(log)
         self.on_change: Callbacks[Caller, ControllerRequest, Reply | None] = Callbacks()
         """Runs for each request that the controller has answered, or with None if its outcome is unknown."""
-        self.check_store: Callable[[str], Awaitable[None]] | None = None
+        self.check_store: Callable[[str], Awaitable[None]]
         """Raises OttlaError unless the nodes can use the object store with this URL."""
 
     async def change(
@@ -106,7 +106,7 @@ class AdminService(MetadataView):
         self._authorizer.authorize(caller, STORE_CHANGE, *THE_CLUSTER)
         texts = {change.set.get(URL_KEY, "") for change in changes}
         for url in sorted(set(map(BROKER_KEYS[URL_KEY].parse, texts)) - {"", store_url(self.image)}):
-            if self.check_store is not None and self.image.metadata_level >= OBJECT_STORAGE_LEVEL:
+            if self.image.metadata_level >= OBJECT_STORAGE_LEVEL:
                 try:
                     await self.check_store(url)
                 except OttlaError as error:

@@ -42,10 +42,12 @@ async def test_the_previous_controller_is_suspected() -> None:
     driver: Any = SimpleNamespace(node_id=1, node=node, on_leadership=Callbacks(), read=lambda: asyncio.sleep(0))
     nobody: Any = SimpleNamespace(dead=())
     disk: Any = None
+    health = HealthWatch(driver, SetClock(), {}, 100)
+    health.last_announced = lambda: health.health
     controller = QuorumController(
         Controller(random.Random(1), {}, random.Random(2)),
         leases,
-        HealthWatch(driver, SetClock(), {}, 100),
+        health,
         MetadataCache(MetadataImage(cluster_id="c")),
         driver,
         nobody,

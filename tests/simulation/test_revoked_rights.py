@@ -113,7 +113,7 @@ async def test_a_node_that_was_cut_off_passes_on_nothing_that_its_old_acls_allow
     await rights.create(deny(Operation.ALTER, ResourceKind.CLUSTER), others)
     await asyncio.sleep(2 * SESSION_S)
     with pytest.raises(ControllerUnavailableError):
-        await call(cluster, rights.rng, broker, broker.delays.check(TOPIC, b"", DueTime(0, 1000)))
+        await call(cluster, rights.rng, broker, broker.messaging.delays.check(TOPIC, b"", DueTime(0, 1000)))
     wanted = allow(Operation.ALL, ResourceKind.TOPIC, "*")
     asyncio.get_running_loop().call_later(0.2, cluster.heal_all)
     with pytest.raises(ControllerUnavailableError, match="the ACLs have changed"):

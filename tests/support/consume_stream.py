@@ -14,7 +14,9 @@ TOPIC, PUBLISHED, DELIVERED, VALUE_BYTES = "single", 50, 10, 1000
 async def consume(broker: Broker, group: str, line: Any) -> int:
     wanted = pb.Subscription(group=group, topics=[TOPIC], max_outstanding_records=DELIVERED, text=True)
     line.say(pb.ConsumeRequest(subscribe=wanted))
-    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    listener = GrpcConsume(
+        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+    )
     async with asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.serve(ANYBODY, line))
         while not (records := (await line.hear()).records):

@@ -29,7 +29,7 @@ class TransactionInvariants:
                 # A fault may keep the log from being read.
                 with suppress(OttlaError):
                     self._check_replica(f"{partition.name} on node {broker.node_id}", partition)
-        for shard in broker.transaction_coordinators.runtime.shards():
+        for shard in broker.transactions.coordinators.runtime.shards():
             with suppress(OttlaError):
                 coordinator, log = shard.require_loaded(), shard.partition.log
                 if coordinator.applied_offset + 1 != log.log_end_offset:

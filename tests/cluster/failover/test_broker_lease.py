@@ -10,6 +10,7 @@ import structlog.testing
 from ottla.cluster.clocks.cluster_clock import ClusterClock, LocalSystemClock
 from ottla.cluster.failover.broker_lease import MAX_HEARTBEATS_IN_FLIGHT, BrokerLease
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.degradation import Measurements
 from ottla.kraft.metadata.errors import (
     DuplicateBrokerRegistrationError,
     InconsistentClusterIdError,
@@ -104,6 +105,8 @@ def made(controller: Controller) -> BrokerLease:
         session_timeout_ms=SESSION_MS,
         suspect_ms=HEARTBEAT_MS,
     )
+    lease.is_only_voter = lease.has_damage = lambda: False
+    lease.measure = Measurements
     lease.on_registration.add(lambda: controller.told.append(controller.broker_epoch))
     for turn in (lease.on_begin, lease.on_end):
         turn.add(lambda: controller.turned.append(lease.holds))

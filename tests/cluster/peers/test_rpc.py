@@ -42,6 +42,13 @@ class Wires:
         return b"\xc1" if self.garbles else await self.nodes[peer.node_id].endpoints[method].serve(request)
 
 
+def direct_rpc(node_id: int, network: Any) -> PeerRpc:
+    """Return the RPCs of a node that needs no relay."""
+    rpc = PeerRpc(node_id, network, network)
+    rpc.find_relay = lambda _: None
+    return rpc
+
+
 @pytest.fixture
 def wires() -> Wires:
     """Return the network between nodes 1 and 2."""
@@ -53,7 +60,7 @@ def endpoint(wires: Wires) -> RpcEndpoint[int, int]:
     """Register the RPC on both nodes, and return the endpoint of node 1."""
     network: Any = wires
     for node_id in (1, 2):
-        wires.nodes[node_id] = PeerRpc(node_id, network, network)
+        wires.nodes[node_id] = direct_rpc(node_id, network)
         wires.nodes[node_id].register(HALVE, Halving())
     return wires.nodes[1].endpoints[METHOD]
 
@@ -104,13 +111,13 @@ def test_a_request_is_sent_until_its_target_answers(wires: Wires) -> None:
     network: Any = wires
     for nodes in ((-1, 3, 2), (3, 1)):
         targets = Targets(*nodes)
-        assert simulate(PeerRpc(1, network, network).register(HALVE, Halving(), targets).call_target(6, 1.0)) == 3
+        assert simulate(direct_rpc(1, network).register(HALVE, Halving(), targets).call_target(6, 1.0)) == 3
         assert targets.nodes == [nodes[-1]]
 
 
 def test_a_request_without_an_answer_says_what_was_missing(wires: Wires) -> None:
     network: Any = wires
-    endpoint = PeerRpc(1, network, network).register(HALVE, Halving(), Targets(3))
+    endpoint = direct_rpc(1, network).register(HALVE, Halving(), Targets(3))
     with pytest.raises(PeerGoneError, match=r"the node that halves 6 .* within 1 s: node 3 has no address"):
         simulate(endpoint.call_target(6, 1.0))
 
@@ -126,7 +133,7 @@ class SlowTarget(Targets):
 def test_a_target_may_be_found_slowly(wires: Wires) -> None:
     """The first consumer creates `__consumer_offsets`. At the start of a cluster this takes longer than an attempt."""
     network: Any = wires
-    endpoint = PeerRpc(1, network, network).register(HALVE, Halving(), SlowTarget(1))
+    endpoint = direct_rpc(1, network).register(HALVE, Halving(), SlowTarget(1))
     assert simulate(endpoint.call_target(6, 10.0, attempt_s=1.0)) == 3
 
 
@@ -141,5 +148,5 @@ class Sleeping:
 @pytest.mark.usefixtures("endpoint")
 def test_an_attempt_that_takes_too_long_is_repeated(wires: Wires) -> None:
     network: Any = wires
-    endpoint = PeerRpc(1, network, network).register(HALVE, Sleeping(), Targets(1, 2))
+    endpoint = direct_rpc(1, network).register(HALVE, Sleeping(), Targets(1, 2))
     assert simulate(endpoint.call_target(6, 5.0, attempt_s=1.0)) == 3

@@ -93,7 +93,7 @@ class Publisher:
         if not brokers:
             return False
         broker = self._rng.choice(brokers)
-        listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+        listener = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
         limit_s = self._rng.choice((0.05, PUBLISH_S))
         work = listener.publish(ANYBODY, request, limit_s)
         try:
@@ -166,7 +166,9 @@ async def look_on(cluster: SimCluster, journal: Journal, broker: Broker) -> list
     """Return the records that a broker sends on a half-closed stream, which cannot acknowledge, until it ends."""
     line: Any = OnlookersLine(cluster.stream("onlooker"), journal)
     line.say(subscribe(100))
-    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    listener = GrpcConsume(
+        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+    )
     found = []
     async with asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.serve(ANYBODY, line))
@@ -201,7 +203,9 @@ class Worker:
     async def _consume(self, broker: Broker, stop: asyncio.Event) -> None:
         self.at = broker.node_id
         line: Any = Line(self._rng, self._journal)
-        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+        listener = GrpcConsume(
+            broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+        )
         outstanding = self._rng.choice((1, 5, 100))
         line.say(subscribe(outstanding))
         loop = asyncio.get_running_loop()

@@ -62,7 +62,7 @@ def at(wall_ms: int) -> Timestamp:
 
 async def publish_once(broker: Broker, sent: pb.PublishRequest) -> pb.PublishResponse:
     """Publish to one node, without retries. Raises OttlaError."""
-    listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    listener = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
     return await listener.publish(ANYBODY, sent, CALL_S)
 
 

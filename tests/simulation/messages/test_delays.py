@@ -203,7 +203,7 @@ def test_a_crash_at_any_step_neither_loses_nor_duplicates(
 def waiting(cluster: SimCluster) -> int:
     """Return the number of undelivered records in the coordinator's log, or -1 if no coordinator is loaded."""
     for broker in cluster.brokers():
-        for shard in broker.delay_leader.runtime.served():
+        for shard in broker.messaging.delay_leader.runtime.served():
             if shard._loaded:
                 return len(shard.machine.waiting)
     return -1

@@ -21,7 +21,9 @@ async def test_a_follower_with_readers_gets_the_high_watermark_without_a_delay(m
     cluster = await small_cluster(1)
     brokers = cluster.brokers()
     await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)), 5.0)
-    publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
+    publisher = GrpcPublish(
+        brokers[0].messaging.publish, brokers[0].clock, RequestDurations(), brokers[0].messaging.delays
+    )
     lines = {broker: Line(cluster.stream("client"), Journal()) for broker in brokers}
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
         streams = [tasks.create_task(consume(broker, f"g{broker.node_id}", line)) for broker, line in lines.items()]

@@ -50,7 +50,9 @@ async def test_a_cancelled_stream_frees_its_records_without_the_garbage_collecto
     for key in "abc":
         await Publisher(cluster, journal, key).publish(key, 1)
     broker = cluster.brokers()[0]
-    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    listener = GrpcConsume(
+        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+    )
     made, before = WeakSet[Any](), record_holders()
     for _ in range(STREAMS):
         line: Any = Line(cluster.stream("client"), journal)
@@ -60,12 +62,15 @@ async def test_a_cancelled_stream_frees_its_records_without_the_garbage_collecto
         while not (await line.hear()).records:
             pass
         made.update(record_holders() - before)
-        assert broker.deliveries.record_memory.used > 0
+        assert broker.messaging.deliveries.record_memory.used > 0
         serving.cancel()
         await asyncio.wait((serving,))
     assert len(made) >= len(HOLDS_RECORDS)
     await until(lambda: not made, LEAVE_S, "the end of all that holds records")
-    assert (broker.deliveries.record_memory.used, broker.deliveries.record_memory.partitions) == (0, 0)
+    assert (broker.messaging.deliveries.record_memory.used, broker.messaging.deliveries.record_memory.partitions) == (
+        0,
+        0,
+    )
     await cluster.stop()
 
 
@@ -76,7 +81,9 @@ async def test_a_drained_stream_ends_although_a_record_did_not_fit_into_the_last
     for key in string.ascii_letters:
         await Publisher(cluster, journal, key).publish(key, 1)
     broker = cluster.brokers()[0]
-    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    listener = GrpcConsume(
+        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+    )
     line: Any = Line(cluster.stream("client"), journal)
     request = subscribe(100)
     request.subscribe.max_response_bytes = 200

@@ -27,7 +27,7 @@ async def test_a_record_of_the_new_leader_is_delivered_at_once() -> None:
     await cluster.brokers()[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
     partition = cluster.brokers()[0].image.topics_by_name[TOPIC].partitions[0]
     (broker,) = (broker for broker in cluster.brokers() if broker.node_id not in partition.replicas)
-    publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
     line: Any = Line(cluster.stream("client"), Journal())
     line.say(pb.ConsumeRequest(subscribe=pb.Subscription(group="billing", topics=[TOPIC], text=True)))
 
@@ -40,7 +40,7 @@ async def test_a_record_of_the_new_leader_is_delivered_at_once() -> None:
         return now_s() - published_s
 
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-        consume = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, TrafficCounters())
+        consume = GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters())
         serving = tasks.create_task(consume.serve(ANYBODY, line))
         await delivery_s("before")
         cluster.pause(partition.leader)

@@ -81,7 +81,7 @@ class Group:
         )
         context: Any = ThrottledContext(client, quotas, ANYBODY, "Consume")
         with suppress(grpc.aio.AbortError):
-            await GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, TrafficCounters()).serve(
+            await GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters()).serve(
                 ANYBODY, context
             )
 

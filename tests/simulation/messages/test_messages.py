@@ -107,7 +107,9 @@ async def test_a_killed_node_does_not_wait_for_outstanding_acks() -> None:
     broker = cluster.brokers()[0]
     line: Any = Line(cluster.stream("client"), journal)
     line.say(subscribe(1))
-    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    listener = GrpcConsume(
+        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+    )
     serving = asyncio.get_running_loop().create_task(listener.serve(ANYBODY, line))
     while not (await line.hear()).records:
         pass

@@ -25,7 +25,7 @@ async def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
     cluster = await small_cluster(1)
     broker = cluster.brokers()[0]
     await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
-    publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
     for topic, key, count, ttl_ms in (("urgent", "old", 300, 500), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
         records = [log_pb2.Record(key_text=f"{key} {topic} {number}", value_text="1") for number in range(count)]
         publish = pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms, request_id=key)
@@ -39,9 +39,9 @@ async def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
     line.say(request)
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(
-            GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic).serve(
-                ANYBODY, line
-            )
+            GrpcConsume(
+                broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+            ).serve(ANYBODY, line)
         )
         while len(received) < 100:
             for delivered in (await line.hear()).records:
@@ -59,12 +59,12 @@ async def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters()
     cluster = await small_cluster(1)
     broker = cluster.brokers()[0]
     await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
-    publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
     for topic, key, count, ttl_ms in (("urgent", "old", 3, 1), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
         records = [log_pb2.Record(key_text=f"{key} {number}", value_text="1") for number in range(count)]
         await publisher.publish(ANYBODY, pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms), 5.0)
     pulls, received = (
-        GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
+        GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
         list[str](),
     )
     request = pb.PullRequest(
@@ -85,7 +85,7 @@ async def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters()
 async def test_consume_delivers_another_key_from_behind_a_backlog() -> None:
     cluster = await small_cluster(1)
     broker = cluster.brokers()[0]
-    publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
     for key, first in [*(("hot", first) for first in range(1, 5000, 100)), ("cold", 1)]:
         records = [log_pb2.Record(key_text=key, value_text=f"{first + number:0500}") for number in range(100)]
         await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
@@ -93,7 +93,9 @@ async def test_consume_delivers_another_key_from_behind_a_backlog() -> None:
     line.say(subscribe(16))
     keys: list[str] = []
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-        consume = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+        consume = GrpcConsume(
+            broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+        )
         serving = tasks.create_task(consume.serve(ANYBODY, line))
         while len(keys) < 2:
             keys += [delivered.record.key_text for delivered in (await line.hear()).records]

@@ -42,7 +42,7 @@ async def test_an_invalid_a_forbidden_a_cancelled_and_a_repeated_request_leave_t
     leader, broker, _ = sorted(cluster.brokers(), key=lambda broker: broker.node_id != leader_id)
     assert await broker.admin.catch_up()
     assert await leader.admin.catch_up()
-    listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    listener = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
 
     async def publish(name: str, user: str = "anna") -> int | ErrorCode:
         record = log_pb2.Record(key_text="" if name == "invalid" else name, value_text=name)
@@ -72,7 +72,9 @@ class Publisher:
         partitions = cluster.brokers()[0].image.topics_by_name[DELAYS_TOPIC if delay_ms else PLAIN_TOPIC].partitions
         self.leader_id = partitions[partition_for(str(DelayTarget(PLAIN_TOPIC, 0)), len(partitions))].leader
         broker = next(broker for broker in cluster.brokers() if broker.node_id != self.leader_id)
-        self._listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+        self._listener = GrpcPublish(
+            broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays
+        )
 
     @classmethod
     async def start(cls, delay_ms: int) -> "Publisher":

@@ -30,10 +30,14 @@ async def listeners_with_backlog() -> AsyncIterator[list[GrpcPull]]:
     cluster = await small_cluster(1)
     brokers = cluster.brokers()
     await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)), 5.0)
-    publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
+    publisher = GrpcPublish(
+        brokers[0].messaging.publish, brokers[0].clock, RequestDurations(), brokers[0].messaging.delays
+    )
     records = [log_pb2.Record(value_text="v")] * (4 * CALLERS)
     await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
-    listeners = [GrpcPull(broker.pulls, broker.admin, broker.authorizer, TrafficCounters()) for broker in brokers]
+    listeners = [
+        GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, TrafficCounters()) for broker in brokers
+    ]
     await pull(listeners[0])
     yield listeners
     await cluster.stop()

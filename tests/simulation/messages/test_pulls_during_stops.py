@@ -69,7 +69,9 @@ class Script:
             await asyncio.sleep(PAUSE_S)
 
     async def _at(self, broker: Broker, work: Any) -> Any:
-        return await work(GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic))
+        return await work(
+            GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+        )
 
 
 @pytest.mark.parametrize("seed", seeds(5))
@@ -104,9 +106,9 @@ async def test_a_node_with_consumers_stops_soon_after_it_has_lost_its_cluster() 
     broker, loop = cluster.brokers()[0], asyncio.get_running_loop()
     wanted = pb.PullRequest(group=GROUP, topics=[TOPIC])
     assert (
-        await GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic).pull(
-            ANYBODY, wanted, None
-        )
+        await GrpcPull(
+            broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic
+        ).pull(ANYBODY, wanted, None)
     ).records
     (host,) = (each.node_id for each in cluster.brokers() if each.coordinators.has(GROUP))
     await cluster.kill(*(each for each in cluster.ids if each != host))
@@ -122,7 +124,9 @@ async def test_a_stopping_node_redirects_waiting_pulls_at_once() -> None:
     cluster = await small_cluster(1)
     wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], max_wait_ms=50_000)
     for broker in cluster.brokers():
-        listener = GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+        listener = GrpcPull(
+            broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic
+        )
         waiting = asyncio.get_running_loop().create_task(listener.pull(ANYBODY, wanted, None))
         await asyncio.sleep(1)
         assert not waiting.done()
@@ -139,7 +143,7 @@ async def test_a_record_is_redelivered_after_its_ack_deadline() -> None:
     cluster = await small_cluster(1)
     await Publisher(cluster, Journal(), "a").publish("a", 1)
     listeners = [
-        GrpcPull(each.pulls, each.admin, each.authorizer, each.environment.counters.traffic)
+        GrpcPull(each.messaging.pulls, each.admin, each.authorizer, each.environment.counters.traffic)
         for each in cluster.brokers()
     ]
     wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], ack_deadline_ms=DEADLINE_MS)

@@ -397,7 +397,7 @@ async def test_a_recreated_log_refuses_the_records_for_its_predecessor() -> None
         await lab.admin.delete_topic(LOG)
         await lab.admin.create_topic(LOG)
         await asyncio.sleep(1)
-        for logs in (lab.logs, NodeLogs(lab.broker.retry_log_deleter._node)):
+        for logs in (lab.logs, NodeLogs(lab.broker.messaging.retry_log_deleter._node)):
             with pytest.raises(OttlaError, match="deleted and recreated"):
                 await (await logs.send(LOG, 0, former))
         assert await lab.append(LOG, former._replace(topic_id=await lab.logs.topic_id(LOG))) == 0

@@ -16,7 +16,7 @@ from tests.support.small_cluster import small_cluster
 
 
 async def pull(broker: Broker, group: str) -> int:
-    listener = GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    listener = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
     request = pb.PullRequest(group=group, topics=[TOPIC], max_records=DELIVERED)
     return len((await listener.pull(ANYBODY, request, None)).records)
 
@@ -30,7 +30,9 @@ async def test_a_record_counts_once_and_only_when_it_is_delivered(call: str) -> 
     brokers = cluster.brokers()
     topic = NewTopic(name=TOPIC, partitions=1, replication_factor=1, configs={"min.insync.replicas": "1"})
     await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
-    publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
+    publisher = GrpcPublish(
+        brokers[0].messaging.publish, brokers[0].clock, RequestDurations(), brokers[0].messaging.delays
+    )
     records = [log_pb2.Record(key_text=f"{number}", value_text=f"{1:0{VALUE_BYTES}}") for number in range(PUBLISHED)]
     await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
     for broker in brokers:

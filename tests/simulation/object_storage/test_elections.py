@@ -333,7 +333,9 @@ async def test_a_transaction_whose_outcome_is_lost_hangs_and_is_reported(keeps_n
         await cluster.until_problem("begin at offset 0 of t-0 may be torn")
         await cluster.until_problem("the transaction at offset 0 of t-0 must end first")
         assert await uncommitted_end(cluster) == 11
-        await retried(lambda: cluster.leader(TOPIC, 0).open_transactions.abort_if_hanging(ANYBODY, TOPIC, 0, 0))
+        await retried(
+            lambda: cluster.leader(TOPIC, 0).transactions.open_transactions.abort_if_hanging(ANYBODY, TOPIC, 0, 0)
+        )
         await cluster.accept_losses()
         await cluster.until_healthy()
         expected = numbered(range(1, 11)) | ({12: "second"} if keeps_next_transaction else {}) | {14: "new"}

@@ -100,9 +100,9 @@ class TransactionCluster(SimCluster):
         if producer is not None:
             if not producer.is_v2:
                 await retried(
-                    lambda: self.coordinator.transactions.add_offsets(ANYBODY, producer.name, producer.id, "g")
+                    lambda: self.coordinator.transactions.service.add_offsets(ANYBODY, producer.name, producer.id, "g")
                 )
-            transaction = broker.transactions.transaction(
+            transaction = broker.transactions.service.transaction(
                 ANYBODY, "TxnOffsetCommit", producer.name, adds_partitions=producer.is_v2
             )
             transactional = TransactionalCommit(transaction, producer.id)
@@ -153,9 +153,9 @@ class RawProducer:
 
     async def init(self, timeout_ms: int = 60_000) -> "RawProducer":
         cluster, current = self.cluster, self.id if self.id.epoch >= 0 else None
-        await retried(lambda: cluster.coordinator.transactions.coordinator(ANYBODY, self.name))
+        await retried(lambda: cluster.coordinator.transactions.service.coordinator(ANYBODY, self.name))
         self.id = await retried(
-            lambda: cluster.coordinator.transactions.init_producer(ANYBODY, self.name, timeout_ms, current)
+            lambda: cluster.coordinator.transactions.service.init_producer(ANYBODY, self.name, timeout_ms, current)
         )
         return self
 
@@ -166,7 +166,7 @@ class RawProducer:
 
     async def add(self, partition: int) -> None:
         await retried(
-            lambda: self.cluster.coordinator.transactions.add_partitions(
+            lambda: self.cluster.coordinator.transactions.service.add_partitions(
                 ANYBODY, self.name, self.id, [(TOPIC, partition)]
             )
         )
@@ -178,7 +178,7 @@ class RawProducer:
         batch = builder.build(
             producer_id=producer.producer_id, producer_epoch=producer.epoch, base_sequence=sequence, transactional=True
         )
-        transaction = broker.transactions.transaction(ANYBODY, "Produce", self.name, adds_partitions=self.is_v2)
+        transaction = broker.transactions.service.transaction(ANYBODY, "Produce", self.name, adds_partitions=self.is_v2)
         results = await broker.produce.append_records_in_steps(
             ANYBODY, [PartitionBatches(TOPIC, partition, batch)], ACKS_ALL, transaction=transaction
         )
@@ -189,7 +189,7 @@ class RawProducer:
 
     async def end(self, *, commit: bool) -> None:
         self.id = await retried(
-            lambda: self.cluster.coordinator.transactions.end_transaction(
+            lambda: self.cluster.coordinator.transactions.service.end_transaction(
                 ANYBODY, self.name, self.id, commit=commit, bumps_epoch=self.is_v2
             )
         )

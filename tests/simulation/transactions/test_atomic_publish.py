@@ -46,7 +46,7 @@ async def publish(
     cluster: TransactionCluster, request: pb.PublishAtomicRequest, node: int = 0, principal: str = ANONYMOUS
 ) -> list[tuple[int, int]]:
     broker = cluster.brokers()[node]
-    listener = GrpcPublishAtomic(broker.atomic_publish, broker.clock, RequestDurations())
+    listener = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, RequestDurations())
     response = await listener.publish(ANYBODY._replace(principal=principal), request, 20)
     return [(record.partition, record.offset) for published in response.published for record in published.records]
 
@@ -123,7 +123,7 @@ async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.Monk
         with pytest.raises(OttlaError, match="no room for another atomic publish"):
             await publish(cluster, request_of("c"))
         await publish(cluster, request_of("a"), principal="User:b")
-        ids = cluster.coordinator.transaction_coordinators.runtime.shard("").machine.committed
+        ids = cluster.coordinator.transactions.coordinators.runtime.shard("").machine.committed
         with pytest.raises(OttlaError, match="reserved"):
             await RawProducer(cluster, True, next(iter(ids))).init()
         await until(lambda: len(ids) < 2, 2 * LIMIT_S, "the expiry")
@@ -148,7 +148,7 @@ async def test_wrong_requests_write_nothing() -> None:
 async def test_a_cancelled_call_leaves_no_transaction_open() -> None:
     async with transaction_cluster() as cluster:
         await publish(cluster, request_of("first"))
-        machine = cluster.coordinator.transaction_coordinators.runtime.shard("").machine
+        machine = cluster.coordinator.transactions.coordinators.runtime.shard("").machine
         for delay_ms in range(1, 30, 2):
             with suppress(TimeoutError):
                 await asyncio.wait_for(publish(cluster, request_of(str(delay_ms))), delay_ms / 1000)
@@ -185,7 +185,7 @@ async def test_a_retry_is_confirmed_after_its_topic_was_deleted() -> None:
 async def test_a_forged_batch_with_the_publishers_id_neither_replaces_nor_blocks_a_record(epoch: int) -> None:
     async with transaction_cluster() as cluster:
         await publish(cluster, request_of("a"))
-        machine = cluster.coordinator.transaction_coordinators.runtime.shard("").machine
+        machine = cluster.coordinator.transactions.coordinators.runtime.shard("").machine
         await until(lambda: not machine.open, LIMIT_S, "its markers")
         builder = BatchBuilder()
         builder.append(cluster.wall_ms(), None, b"forged")
@@ -194,4 +194,4 @@ async def test_a_forged_batch_with_the_publishers_id_neither_replaces_nor_blocks
         await publish(cluster, request_of("b"))
         assert await cluster.final_values() == ["a", "forged", "b", *"abab"]
         await asyncio.gather(*(publish(cluster, request_of(name)) for name in "cde"))
-        assert cluster.coordinator.transaction_coordinators.counters.aborts == 1
+        assert cluster.coordinator.transactions.coordinators.counters.aborts == 1

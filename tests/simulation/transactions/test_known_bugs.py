@@ -73,7 +73,7 @@ async def test_x1_a_late_marker_does_not_end_the_next_transaction(
         await producer.send("second")
         if new_leader:
             await cluster.restart(cluster.leader(TOPIC))
-        await write_markers(cluster.leader(TOPIC).markers, markers.requests[0])
+        await write_markers(cluster.leader(TOPIC).transactions.markers, markers.requests[0])
         if is_v2:
             assert await code_of(late.end(commit=True)) == ErrorCode.PRODUCER_FENCED
         await producer.end(commit=False)
@@ -129,7 +129,7 @@ async def test_x5_x6_a_prepared_transaction_is_completed(is_v2: bool, fault: str
         if fault == "kill":
             await cluster.restart(cluster.coordinator)
         elif fault == "lease":
-            cluster.coordinator.transaction_coordinators.runtime.lease_ended()
+            cluster.coordinator.transactions.coordinators.runtime.lease_ended()
             cluster.coordinator.follower.lease_began()
         markers.loses_requests = False
         await producer.send("next", 2)
@@ -144,7 +144,7 @@ async def test_x7_a_commit_that_races_the_timeout_reports_what_has_happened(is_v
         for at_ms in (980, 999, 1001, 1003, 1020):
             await producer.init(timeout_ms=1000)
             await producer.send(str(at_ms))
-            start_ms = cluster.coordinator.transactions.describe(ANYBODY, "p").start_ms
+            start_ms = cluster.coordinator.transactions.service.describe(ANYBODY, "p").start_ms
             await asyncio.sleep((start_ms + at_ms - cluster.wall_ms()) / 1000)
             outcomes[str(at_ms)] = await code_of(producer.end(commit=True))
         assert set(outcomes.values()) == {ErrorCode.NONE, ErrorCode.PRODUCER_FENCED}

@@ -83,7 +83,7 @@ async def test_an_abort_ends_all_partitions_fences_the_producer_and_is_audited(i
     async with operated(is_v2=is_v2) as (cluster, admin, producer):
         events: list[AuditEvent] = []
         for broker in cluster.brokers():
-            broker.transaction_admin.on_audit_event.add(events.append)
+            broker.transactions.admin.on_audit_event.add(events.append)
         await producer.send("a", 0)
         await producer.send("b", 1)
         for node in cluster.nodes:
@@ -141,7 +141,7 @@ async def test_a_transaction_that_ends_during_the_check_does_not_hang(monkeypatc
 
         async def complete() -> None:
             await producer.end(commit=True)
-            await until(lambda: cluster.coordinator.transaction_coordinators.counters.commits == 1, 1, "the commit")
+            await until(lambda: cluster.coordinator.transactions.coordinators.counters.commits == 1, 1, "the commit")
 
         await producer.send("a")
         during_check(monkeypatch, complete, lambda: producer.send("b"))
@@ -164,7 +164,7 @@ async def test_nothing_hangs_while_a_coordinator_cannot_answer(fault: str, monke
         await producer.send("a")
         await cluster.commit_offset(0)
         if fault == "loading":
-            monkeypatch.setattr(cluster.coordinator.transaction_coordinators.runtime.shard("p"), "_loaded", False)
+            monkeypatch.setattr(cluster.coordinator.transactions.coordinators.runtime.shard("p"), "_loaded", False)
         else:
             monkeypatch.setattr(OpenTransactionService, "handle_rpc", unreachable)
         for request in (admin.hanging_transactions, lambda: admin.abort_hanging_transaction(TOPIC, 0, 0)):

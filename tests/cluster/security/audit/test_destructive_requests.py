@@ -96,7 +96,7 @@ def test_a_cancelled_change_of_a_group_is_logged_as_unconfirmed() -> None:
 async def test_only_a_right_on_the_cluster_changes_an_internal_topic() -> None:
     async with secured_node() as node, ottla.Admin(BOOTSTRAP) as admin:
         broker = node.broker
-        await AuditTopic(broker.admin, broker.publish, broker.clock).write_lines([b"first"])
+        await AuditTopic(broker.admin, broker.messaging.publish, broker.clock).write_lines([b"first"])
         await node.set_acls([allow(Operation.ALL, TOPIC, "*")])
         for change in (
             admin.alter_topic_configs(AUDIT_TOPIC, set_={"retention.ms": "1"}),
@@ -114,7 +114,7 @@ async def test_no_setting_makes_an_internal_topic_unusable() -> None:
     async with secured_node() as node, ottla.Admin(BOOTSTRAP) as admin:
         broker = node.broker
         await node.set_acls(EVERYTHING)
-        audit_topic = AuditTopic(broker.admin, broker.publish, broker.clock)
+        audit_topic = AuditTopic(broker.admin, broker.messaging.publish, broker.clock)
         await audit_topic.write_lines([b"first"])
         for key, value in (("max.message.bytes", "100"), ("cleanup.policy", "compact")):
             with pytest.raises(OttlaError, match="works only with"):

@@ -26,7 +26,7 @@ async def test_a_client_can_neither_begin_nor_see_the_transactions_of_others() -
         return [*codes(await node.call(request))]
 
     async with secured_node() as node:
-        service = node.broker.transactions
+        service = node.broker.transactions.service
         await retried(lambda: service.coordinator(THIS_BROKER, "mine"))
         mine, _ = await retried(lambda: service.init_producer(THIS_BROKER, "mine", 60_000))
         theirs, _ = await retried(lambda: service.init_producer(THIS_BROKER, "theirs", 60_000))

@@ -1,0 +1,68 @@
+"""Assembles the parts of a broker with which it produces and consumes for clients without an SDK."""
+
+from ottla.cluster.clocks.cluster_clock import EarliestClock
+from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.failover.log_settings import TopicSettings
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
+from ottla.cluster.messaging.consumers.group_topics import GroupTopics
+from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
+from ottla.cluster.messaging.consumers.member_notifier import MemberNotifier
+from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
+from ottla.cluster.messaging.consumers.pull_service import PullService
+from ottla.cluster.messaging.consumers.retry_log_deleter import RetryLogDeleter
+from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
+from ottla.cluster.messaging.delays.delay_leader import DelayLeader
+from ottla.cluster.messaging.delays.delay_service import DelayService
+from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService
+from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
+from ottla.cluster.messaging.publishing.publish_service import PublishService
+from ottla.cluster.node.broker_parts import BrokerParts
+from ottla.cluster.node.transaction_services import TransactionServices
+from ottla.cluster.settings.cgroup_limits import memory_share
+from ottla.common.node_log import get_logger
+
+
+class MessagingServices:
+    """Holds the services behind Publish, Consume and Pull, which any node serves for any partition."""
+
+    def __init__(self, broker: BrokerParts, transactions: TransactionServices) -> None:
+        admin, rpc, partitions, authorizer = broker.admin, broker.rpc, broker.partitions, broker.authorizer
+        settings, clock = TopicSettings(broker.node_id, broker.config.static), EarliestClock(broker.clock)
+        leader = PublishLeader(broker.produce, transactions.service)
+        self.publish = PublishService(broker.node_id, leader, admin, rpc, authorizer, settings)
+        self.delay_leader = DelayLeader(broker.replicas, partitions, clock, broker.metadata)
+        self.delays = DelayService(self.delay_leader, self.publish, admin, rpc, clock, settings, partitions)
+        self.atomic_publish = AtomicPublishService(self.publish, transactions.coordinators, transactions.location, rpc)
+
+        self.leaders = PartitionLeaderClient(
+            admin, partitions, broker.fetch, broker.offsets, broker.delete_records, rpc
+        )
+        dependencies = ConsumerDependencies(
+            incarnation=broker.incarnation,
+            lease=broker.lease,
+            metadata_view=admin,
+            side_topics=GroupTopics(admin),
+            groups=GroupCoordinatorClient(broker.groups, broker.group_location, broker.metadata, rpc),
+            leaders=self.leaders,
+            fetch=broker.fetch,
+            publish=self.publish,
+            clock=EarliestClock(broker.clock),
+            rng=broker.environment.rng,
+            join_limiter=JoinLimiter(),
+            service_epoch=ServiceEpoch(admin),
+            timetable=CoarseTimers(),
+            lines=RateLimitedLogger(get_logger("consumers"), LASTING_S),
+            authorizer=authorizer,
+            counters=broker.environment.counters.consumers,
+        )
+        self.deliveries = ConsumerRegistry(dependencies, memory_share(broker.config))
+        self.pulls = PullService(
+            self.deliveries, broker.coordinators, broker.groups, broker.group_location, admin, rpc, authorizer
+        )
+        self.retry_log_deleter = RetryLogDeleter(dependencies, broker.coordinators, admin)
+        self.member_notifier = MemberNotifier(broker.coordinators, self.deliveries, rpc)
+        broker.groups.retry_logs = self.retry_log_deleter
+        broker.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)
