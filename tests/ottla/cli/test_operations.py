@@ -42,8 +42,10 @@ def test_every_command_does_what_the_page_says(
     _fewer_and_more_nodes(run, cluster)
     _a_lost_majority(run, cluster)
     # `local up` runs `server`, and only a signal ends the next two commands. test_retries.py runs `retries give-up`.
-    # test_host_nodes.py runs `server --nodes`, and test_repair.py runs `accept-loss`.
+    # test_host_nodes.py runs `server --nodes`, test_repair.py runs `accept-loss`, and test_kafka_dump_log.py runs
+    # `kafka-dump-log`.
     run.done += [
+        "kafka-dump-log",
         "cluster accept-loss orders --partition 0 --offsets 120-135",
         "server --nodes",
         "dead-letters redrive billing --every 10m",
@@ -77,6 +79,8 @@ def _a_cluster_on_this_machine(run: Operator, cluster: LocalCluster, tmp_path: P
     run("transactions list --open")
     assert "no hanging" in run("transactions find-hanging")
     assert "leader" in run("quorum describe")
+    run("quorum transfer")
+    run.waits()
 
 
 def _moving_and_settings(run: Operator, cluster: LocalCluster) -> None:
@@ -91,6 +95,10 @@ def _moving_and_settings(run: Operator, cluster: LocalCluster) -> None:
     run("topics reassign orders --move-off 1")
     run("topics reassign --move-off 1 --wait")
     run("topics elect")
+    run("topics create prices --replica-assignment 1:2:3 --config cleanup.policy=compact")
+    for replicas in ("1,3", "1,3,2", "1,2", "1,2,3"):
+        run(f"topics reassign prices --partition 0 --replicas {replicas} --wait")
+    run("topics delete prices")
     run("groups reset-offsets billing --topic orders --to-earliest --execute")
     assert "billing" in run("groups describe GROUP", GROUP="billing")
     run("topics configs orders --set retention.ms=3600000")
