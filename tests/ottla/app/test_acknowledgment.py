@@ -89,15 +89,15 @@ def test_another_thread_may_acknowledge_a_record() -> None:
 
     with TestApp(app) as test:
         cluster = running_apps().cluster
-        test.send("orders", [("ann", "acknowledged"), ("ann", "not acknowledged")])
-        test.advance("1s")
-        (acknowledgment,) = unacknowledged
-        thread = threading.Thread(target=acknowledgment.ack)
-        thread.start()
-        thread.join()
-        test.advance("1s")
-        assert len(unacknowledged) == 2
-    assert [position.offset for position in cluster.committed["billing"].values()] == [1]
+        test.send("orders", [("ann", "one"), ("ann", "two")])
+        for _ in range(2):
+            test.advance("1s")
+            # The second record has the same key, so it arrives only after the first one's acknowledgement.
+            thread = threading.Thread(target=unacknowledged.pop().ack)
+            assert not unacknowledged
+            thread.start()
+            thread.join()
+    assert [position.offset for position in cluster.committed["billing"].values()] == [2]
 
 
 def test_drop_acknowledges_the_record() -> None:
