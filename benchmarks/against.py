@@ -29,10 +29,22 @@ from ottla.local.ports import free_base_port
 
 ROOT = Path(__file__).parents[1]
 IDLE_S = 3.0
-VALUE = os.urandom(1000)
-MESSAGES = 200_000
 KILLS = 5
 MEGABYTE = 1 << 20
+
+
+class Load(NamedTuple):
+    """Records that one producer sends as fast as it can."""
+
+    topic: str
+    partitions: int
+    value_bytes: int
+    records: int
+    has_keys: bool
+
+
+LARGE_RECORDS = Load("large", partitions=1, value_bytes=1000, records=200_000, has_keys=True)
+SMALL_RECORDS = Load("small", partitions=6, value_bytes=100, records=1_500_000, has_keys=False)
 
 
 class Limit(NamedTuple):
@@ -44,7 +56,9 @@ class Limit(NamedTuple):
 
 
 LIMITS = (
-    Limit("CPU per message", "us", 1.05),
+    Limit("CPU per record of 1 KB", "us", 1.05),
+    Limit("CPU per record of 100 B", "us", 1.05),
+    Limit("time per record of 100 B", "us", 1.1),
     Limit("failover", "ms", 1.1),
     Limit("start-up", "s", 1.1),
     Limit("idle memory", "MB", 1.1),
@@ -74,24 +88,29 @@ class Version:
         """Return the figures in the order of LIMITS, from a new cluster."""
         with self.running(folder) as (nodes, start_up_s):
             time.sleep(IDLE_S)
-            pids = [node["pid"] for node in nodes]
-            memory = sum(map(_private_bytes, pids)) / MEGABYTE
-            cpu_us = self._cpu_per_message_us(nodes[0]["kafka"], pids)
+            memory = sum(_private_bytes(node["pid"]) for node in nodes) / MEGABYTE
+            large_cpu_us, _ = self._produce(LARGE_RECORDS, nodes)
+            small_us = self._produce(SMALL_RECORDS, nodes)
             found = json.loads(self._ottla("bench", "failover", "--dir", str(folder), "--rounds", str(KILLS), "--json"))
-            return [cpu_us, found["gap_p50_s"] * 1000, start_up_s, memory]
+            return [large_cpu_us, *small_us, found["gap_p50_s"] * 1000, start_up_s, memory]
 
-    def _cpu_per_message_us(self, bootstrap: str, pids: list[int]) -> float:
-        producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 5})
-        before_s = cpu_s(pids)
-        for number in range(MESSAGES):
+    def _produce(self, load: Load, nodes: list[dict[str, Any]]) -> tuple[float, float]:
+        """Return the nodes' processor time and the elapsed time for each record, in microseconds."""
+        self._ottla("topics", "create", load.topic, f"--partitions={load.partitions}", "--bootstrap", nodes[0]["grpc"])
+        producer = confluent_kafka.Producer({"bootstrap.servers": nodes[0]["kafka"], "acks": "all", "linger.ms": 5})
+        producer.list_topics(load.topic, timeout=60)
+        pids, value = [node["pid"] for node in nodes], os.urandom(load.value_bytes)
+        cpu_before_s, began_s = cpu_s(pids), time.perf_counter()
+        for number in range(load.records):
             while True:
                 try:
-                    producer.produce("against", VALUE, b"%d" % number)
+                    producer.produce(load.topic, value, b"%d" % number if load.has_keys else None)
                     break
                 except BufferError:
                     producer.poll(0.1)
         assert producer.flush(60) == 0, "some records were not delivered"
-        return (cpu_s(pids) - before_s) * 1e6 / MESSAGES
+        elapsed_s = time.perf_counter() - began_s
+        return (cpu_s(pids) - cpu_before_s) * 1e6 / load.records, elapsed_s * 1e6 / load.records
 
     def _ottla(self, *arguments: str) -> str:
         done = subprocess.run(
