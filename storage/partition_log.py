@@ -48,6 +48,8 @@ class PartitionLog:
         self.config = recovered.state.config
         self.notes = recovered.notes
         """What was repaired when the log was opened, such as a truncated torn tail."""
+        self.unverified_offsets = recovered.unverified_offsets
+        """As in `RecoveredLog`."""
         self.local_start_offset = recovered.state.local_start_offset
         self.log_end_offset = recovered.state.log_end_offset
         recovered.state.publish_offsets_to(self)

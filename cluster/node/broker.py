@@ -291,9 +291,8 @@ class Broker:
         config = DynamicConfig(self.node_id, self.metadata, self.config.static)
         copies = ReplicaCopies(self.replicas, self.metadata, self.rpc)
         self.repairs = Repairs(self.replicas, self.directory, self.follower, self.metadata, copies)
-        self.scrub = Scrub(
-            self.directory, self.replicas, ReplicaComparison(self.replicas, copies, self.metadata), config, self.clock
-        )
+        comparison = ReplicaComparison(self.replicas, copies, self.metadata)
+        self.scrub = Scrub(self.directory, self.replicas, comparison, config, self.clock, self.lease.unfenced)
         self.housekeeping = Housekeeping(
             self.replicas,
             self.clock,

@@ -10,6 +10,7 @@ stay as they are until an operator has chosen.
 """
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from ottla.cluster.repair.copy_rules import BatchCrcs, crcs_of, find_contested
 from ottla.cluster.repair.replica_copies import ReplicaCopies, Source
@@ -21,6 +22,15 @@ from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import BatchHeader
 
 
+class ComparisonResult(NamedTuple):
+    """What the other replicas say about some batches."""
+
+    contested: range
+    """The offsets from the first contested batch to the last one."""
+    is_complete: bool
+    """False if a replica was silent, and no other one has confirmed all batches."""
+
+
 class ReplicaComparison:
     """Finds contested batches, and replaces the logs that have them."""
 
@@ -29,17 +39,22 @@ class ReplicaComparison:
         self._copies = copies
         self._metadata = metadata
 
-    async def contested_offsets(self, partition: Partition, headers: Sequence[BatchHeader]) -> range:
-        """Return the offsets from the first contested batch among these to the last one."""
+    def has_other_replicas(self, partition: Partition) -> bool:
+        """Return whether there is a log to compare with."""
+        return bool(self._copies.other_replicas(partition))
+
+    async def compare(self, partition: Partition, headers: Sequence[BatchHeader]) -> ComparisonResult:
+        """Ask the other replicas in turn about the batches that none has confirmed yet."""
         own = crcs_of(headers)
-        others = list[BatchCrcs]()
+        answers = list[BatchCrcs | None]()
         for node_id in self._copies.other_replicas(partition):
             if own:
-                others.append(await self._request_crcs(node_id, partition, range(min(own)[0], max(own)[0] + 1)) or {})
-                own = {place: crc for place, crc in own.items() if others[-1].get(place) != crc}
-        base_offsets = set(find_contested(own, others))
+                answers.append(await self._request_crcs(node_id, partition, range(min(own)[0], max(own)[0] + 1)))
+                own = {place: crc for place, crc in own.items() if (answers[-1] or {}).get(place) != crc}
+        base_offsets = set(find_contested(own, [crcs for crcs in answers if crcs]))
         contested = [header for header in headers if header.base_offset in base_offsets]
-        return range(contested[0].base_offset, contested[-1].next_offset) if contested else range(0)
+        offsets = range(contested[0].base_offset, contested[-1].next_offset) if contested else range(0)
+        return ComparisonResult(offsets, is_complete=not own or None not in answers)
 
     async def resolve(self, partition: Partition, contested: range) -> str | None:
         """Take the next step to replace contested batches. Returns what is left to do, or None if they are gone."""

@@ -1,6 +1,9 @@
 """Reads all partition logs of this node from the device at a bounded rate, to find damage before a reader needs the
 records. It also compares the batches with those of the other replicas. The file `scrub-position` lets it continue after
 a restart.
+
+Batches that a start could not verify with saved checksums do not wait for a scrub: they are compared as soon as another
+replica answers.
 """
 
 import asyncio
@@ -16,14 +19,16 @@ from msgspec.structs import replace
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.repair.repairs import DamageReport
 from ottla.cluster.repair.replica_comparison import ReplicaComparison
+from ottla.cluster.repair.replica_copies import READ_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.records.batch import BatchHeader
+from ottla.records.batch import BatchHeader, iter_headers
 from ottla.storage import checkpoint
+from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import UnreadableFileError
 from ottla.storage.log_directory import LogDirectory, LogKey
 from ottla.storage.partition_log import PartitionLog
@@ -52,9 +57,11 @@ class ScrubPosition(msgspec.Struct, frozen=True):
     """The logs are read in the order of their topic ids and partitions. None between two scrubs."""
     next_offset: int = 0
     skipped_logs: int = 0
-    """The logs that could not be read to their end for another reason than damage."""
+    """The logs that could not be compared, or not be read to their end for another reason than damage."""
     contested: dict[LogKey, tuple[int, int]] = {}
     """The start and end offsets at which logs differ from other replicas. They outlast the scrub that found them."""
+    unverified: dict[LogKey, tuple[int, int]] = {}
+    """The start and end offsets that a start could not verify, until they are compared."""
 
 
 class Scrub:
@@ -67,6 +74,7 @@ class Scrub:
         comparison: ReplicaComparison,
         config: DynamicConfig,
         clock: Clock,
+        unfenced: asyncio.Event,
     ) -> None:
         self._directory = directory
         self._replicas = replicas
@@ -77,6 +85,8 @@ class Scrub:
         self._save_lock = asyncio.Lock()
         self._config = config
         self._clock = clock
+        self._unfenced = unfenced
+        """Until then the node may know neither its partitions nor the other nodes."""
         self._lines = RateLimitedLogger(log, LASTING_S)
         self._wake = asyncio.Event()
         self._saved: ScrubPosition | None = None
@@ -120,11 +130,56 @@ class Scrub:
     async def run_scrubs(self) -> None:
         """Scrub at the configured interval and on request, and resolve contested batches, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._compare_unverified())
             tasks.create_task(self._resolve_contested())
+            await self._unfenced.wait()
             await self._scrub_when_due()
 
     def _partition(self, key: LogKey) -> Partition | None:
         return self._replicas.partitions.get(TopicIdPartition(UUID(key.topic_id), key.partition))
+
+    async def _compare_unverified(self) -> None:
+        unverified = dict(self.position.unverified)
+        for key, opened in self._directory.logs.items():
+            if opened.unverified_offsets:
+                unverified[key] = _covering(unverified.get(key), opened.unverified_offsets)
+        self.position, pause_s = replace(self.position, unverified=unverified), 0.0
+        if unverified:
+            # The next checkpoint has checksums of these batches, whether they are right or not.
+            await self._save()
+        await self._unfenced.wait()
+        while self.position.unverified:
+            await asyncio.sleep(pause_s)
+            unverified = {
+                key: (remaining.start, remaining.stop)
+                for key, offsets in self.position.unverified.items()
+                if (remaining := await self._compare_log(key, range(*offsets)))
+            }
+            self.position, pause_s = replace(self.position, unverified=unverified), min(pause_s + RETRY_S, IDLE_S)
+            await self._save()
+
+    async def _compare_log(self, key: LogKey, offsets: range) -> range:
+        """Compare these batches with the other replicas, and return the offsets that must be tried again."""
+        if (partition := self._partition(key)) is None:
+            return offsets if key in self._directory.logs else range(0)
+        opened = partition.log
+        while self._comparison.has_other_replicas(partition):
+            offsets = range(max(offsets.start, opened.local_start_offset), min(offsets.stop, opened.log_end_offset))
+            if not offsets:
+                break
+            try:
+                read = partial(opened.read, offsets.start, READ_BYTES, end_offset=opened.log_end_offset)
+                batches = await read_without_blocking(read)
+            except OttlaError as error:
+                self._lines.write(logging.WARNING, "a log is compared later", folder=opened.folder, error=str(error))
+                return offsets
+            headers = [header for _, header in iter_headers(batches)]
+            is_complete = await self._compare(key, headers)
+            await asyncio.sleep(self._allowed_s(len(batches)))
+            if not is_complete:
+                return offsets
+            offsets = range(headers[-1].next_offset if headers else offsets.stop, offsets.stop)
+        return range(0)
 
     async def _resolve_contested(self) -> None:
         while self.position.contested or await self._has_contested.wait():
@@ -180,17 +235,28 @@ class Scrub:
 
     async def _scrub_log(self, key: LogKey, opened: PartitionLog, starts: int) -> None:
         offset, end_offset, attempts = self.position.next_offset, opened.log_end_offset, 0
+        skipped_before = self.position.skipped_logs
+
+        def skip(reason: str) -> None:
+            if self._starts == starts:
+                self._lines.write(logging.WARNING, "scrub skips a log", folder=opened.folder, error=reason)
+                self.position = replace(self.position, skipped_logs=skipped_before + 1)
+
+        async def on_part(read_bytes: int, headers: list[BatchHeader]) -> None:
+            if not await self._compare(key, headers):
+                skip("it is read but not compared, because another replica is silent")
+            await self._pace(read_bytes)
+
         while (offset := max(offset, opened.local_start_offset)) < min(end_offset, opened.log_end_offset):
             self._busy_since_ms = self._clock.now_ms()
             try:
-                offset, attempts = await opened.repair.scrub_segment(offset, partial(self._on_part, key)), 0
+                offset, attempts = await opened.repair.scrub_segment(offset, on_part), 0
             except OttlaError as error:
                 attempts += 1
                 if self._directory.logs.get(key) is not opened:
                     return
                 if attempts == ATTEMPTS_MAX:
-                    self._lines.write(logging.WARNING, "scrub skips a log", folder=opened.folder, error=str(error))
-                    self.position = replace(self.position, skipped_logs=self.position.skipped_logs + 1)
+                    skip(str(error))
                     return
                 await asyncio.sleep(RETRY_S)
             if self._starts != starts:
@@ -199,21 +265,25 @@ class Scrub:
             if self._clock.now_ms() - self._saved_ms >= SAVE_EVERY_MS:
                 await self._save()
 
-    async def _on_part(self, key: LogKey, read_bytes: int, headers: list[BatchHeader]) -> None:
-        partition = self._partition(key)
-        if partition and (offsets := await self._comparison.contested_offsets(partition, headers)):
+    async def _compare(self, key: LogKey, headers: list[BatchHeader]) -> bool:
+        """Note the contested batches among these, and return whether the comparison is complete."""
+        if (partition := self._partition(key)) is None:
+            return False
+        offsets, is_complete = await self._comparison.compare(partition, headers)
+        if offsets:
             self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
-            start, end = self.position.contested.get(key, (offsets.start, offsets.stop))
-            contested = {key: (min(start, offsets.start), max(end, offsets.stop))}
-            self.position = replace(self.position, contested=self.position.contested | contested)
+            contested = self.position.contested
+            self.position = replace(self.position, contested=contested | {key: _covering(contested.get(key), offsets)})
             self._has_contested.set()
-        await self._pace(read_bytes)
+        return is_complete
+
+    def _allowed_s(self, read_bytes: int) -> float:
+        return max(read_bytes, READ_BYTES_MIN) / self._config.value("log.scrub.max.bytes.per.second")
 
     async def _pace(self, read_bytes: int) -> None:
         self.read_bytes += read_bytes
         self.remaining_bytes = max(0, self.remaining_bytes - read_bytes)
-        allowed_s = max(read_bytes, READ_BYTES_MIN) / self._config.value("log.scrub.max.bytes.per.second")
-        await asyncio.sleep(max(0, allowed_s - (self._clock.now_ms() - self._busy_since_ms) / 1000))
+        await asyncio.sleep(max(0, self._allowed_s(read_bytes) - (self._clock.now_ms() - self._busy_since_ms) / 1000))
         self._busy_since_ms = self._clock.now_ms()
 
     async def _save(self) -> None:
@@ -225,3 +295,8 @@ class Scrub:
                     self._saved = position
                 except OSError as error:
                     self._lines.write(logging.WARNING, "the scrub's position is not saved", error=str(error))
+
+
+def _covering(known: tuple[int, int] | None, offsets: range) -> tuple[int, int]:
+    start, end = known or (offsets.start, offsets.stop)
+    return min(start, offsets.start), max(end, offsets.stop)

@@ -24,7 +24,7 @@ def scrub(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.J
     """
     responses, survey = common.run(_scrub(bootstrap))
     problems = survey.problems() + [
-        f"node {node_id} could not read {response.skipped_logs} logs: its log says why"
+        f"node {node_id} could not read or compare {response.skipped_logs} logs: its log says why"
         for node_id, response in responses.items()
         if response.skipped_logs
     ]

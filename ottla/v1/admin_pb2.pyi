@@ -2110,7 +2110,7 @@ class ScrubResponse(_message.Message):
     remaining_bytes: _builtins.int
     """An estimate for the running scrub."""
     skipped_logs: _builtins.int
-    """The logs that the current or last scrub could not read for another reason than damage."""
+    """The logs that the current or last scrub could not compare, or not read for another reason than damage."""
     def __init__(
         self,
         *,

@@ -1,6 +1,7 @@
-"""A scrub finds the batches of another log that a replica's own files cannot expose."""
+"""A start and a scrub find the batches of another log that a replica's own files cannot expose."""
 
 import asyncio
+from collections.abc import Collection
 
 import pytest
 
@@ -19,10 +20,9 @@ from tests.storage.batches import batch, values_of
 pytestmark = pytest.mark.virtual_time
 
 
-async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int) -> None:
+async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int, absent: Collection[int] = ()) -> None:
     """Replace the batch at offset 10, which no checkpoint covers yet, with a valid one of the same size."""
     await cluster.fill(range(30))
-    written = values_of(cluster.replica_on(1).log)
     for node in cluster.nodes:
         await node.kill()
     builder = BatchBuilder()
@@ -32,9 +32,13 @@ async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int) -> No
     position = next(position for position, header in iter_headers(disk.files()[path]) if header.base_offset == 10)
     disk.patch(path, position + CRC_AT, bytes(builder.build())[CRC_AT:])
     for node in cluster.nodes:
-        node.start()
-    await cluster.until_in_sync()
-    assert values_of(cluster.replica_on(node_id).log) != written
+        if node.node_id not in absent:
+            node.start()
+    await until(lambda: len(cluster.brokers()) == len(cluster.nodes) - len(absent), LIMIT_S, "the start")
+
+
+def contested_logs(cluster: ReplicatedTopic) -> int:
+    return sum(len(broker.scrub.position.contested) for broker in cluster.brokers())
 
 
 async def problems_after_a_scrub(cluster: ReplicatedTopic, wait_s: float = LIMIT_S) -> list[str]:
@@ -43,23 +47,48 @@ async def problems_after_a_scrub(cluster: ReplicatedTopic, wait_s: float = LIMIT
         return (await find_damage(admin, wait_s)).problems()
 
 
-@pytest.mark.parametrize("leader", [1, 2])
-async def test_a_replica_that_two_others_contradict_is_copied_again(leader: int) -> None:
+@pytest.mark.parametrize("wrong", [1, 2])
+async def test_a_replica_that_two_others_contradict_is_copied_again_after_its_start(wrong: int) -> None:
     async with replicated_topic(NODES) as cluster:
-        await misdirect_during_a_crash(cluster, 2)
-        await cluster.move_to(leader, 3 - leader, 3)
-        assert await problems_after_a_scrub(cluster) == []
+        await misdirect_during_a_crash(cluster, wrong)
+        await until(lambda: contested_logs(cluster) == 1, 5, "the comparison")
+        await until(lambda: not contested_logs(cluster), LIMIT_S, "the copy")
         await until_equal(cluster)
-        (stray,) = await broker_of(cluster, 2).replicas.stray_logs.all()
+        (stray,) = await broker_of(cluster, wrong).replicas.stray_logs.all()
         assert (stray.start_offset, stray.end_offset) == (10, 12)
-        await cluster.move_to(2, 1, 3)
+        await cluster.move_to(wrong, 3 - wrong, 3)
         assert await cluster.read() == RECORDS
+
+
+async def test_the_comparison_waits_for_a_replica_that_is_down_also_across_a_restart() -> None:
+    async with replicated_topic((1, 2)) as cluster:
+        await misdirect_during_a_crash(cluster, 1, absent={2})
+        await cluster.until_in_sync(1)
+        await cluster.node(1).leave()
+        for node_id in 1, 2:
+            cluster.node(node_id).start()
+        await until(lambda: contested_logs(cluster) == 2, LIMIT_S, "the comparison")
+
+
+async def test_a_scrub_that_could_not_compare_a_log_is_not_complete() -> None:
+    async with replicated_topic((1, 2)) as cluster:
+        await cluster.fill(range(30))
+        await cluster.node(2).kill()
+        await cluster.until_in_sync(1)
+        async with Admin(connect_clients(cluster)) as admin:
+            assert (await scrub_cluster(admin))[1].skipped_logs == 1
+            assert broker_of(cluster, 1).scrub.position.completed_ms == 0
+            cluster.node(2).start()
+            await cluster.until_in_sync()
+            assert (await scrub_cluster(admin))[1].skipped_logs == 0
+            assert broker_of(cluster, 1).scrub.position.completed_ms > 0
 
 
 @pytest.mark.parametrize("wrong", [1, 2])
 async def test_two_replicas_that_differ_are_kept_and_reported_until_one_is_removed(wrong: int) -> None:
     async with replicated_topic((1, 2)) as cluster:
         await misdirect_during_a_crash(cluster, wrong)
+        await cluster.until_in_sync()
         copies = [values_of(cluster.replica_on(node_id).log) for node_id in (1, 2)]
         problems = await problems_after_a_scrub(cluster, 10)
         assert len(problems) == 2
@@ -82,12 +111,11 @@ async def test_two_replicas_that_differ_are_kept_and_reported_until_one_is_remov
 
 async def test_a_replica_waits_for_a_third_one_that_is_down() -> None:
     async with replicated_topic(NODES) as cluster:
-        await misdirect_during_a_crash(cluster, 1)
-        await cluster.node(3).kill()
+        await misdirect_during_a_crash(cluster, 1, absent={3})
         await cluster.until_in_sync(1, 2)
         assert sum("no third replica" in problem for problem in await problems_after_a_scrub(cluster, 10)) == 2
         cluster.node(3).start()
-        await until(lambda: not any(broker.scrub.position.contested for broker in cluster.brokers()), LIMIT_S, "a vote")
+        await until(lambda: not contested_logs(cluster), LIMIT_S, "a vote")
         await until_equal(cluster)
         assert await cluster.read() == RECORDS
 
