@@ -78,8 +78,8 @@ class CoordinatorShard(Generic[MachineT]):
         Each step holds `load_lock`, which the shards of a broker share, so that other tasks on the event loop
         wait for only one step at a time. Requests are answered only after everything read is committed.
         """
-        began_ms, end = self._clock.now_ms(), self.partition.log.log_end_offset
-        steps, records = self._read(end), 0
+        began_ms = self._clock.now_ms()
+        steps, records = self._read(self.partition.log.log_end_offset), 0
         step: int | NotCachedError | None = 0
         while step is not None:
             if isinstance(step, NotCachedError):
@@ -91,6 +91,7 @@ class CoordinatorShard(Generic[MachineT]):
                     return
                 step = next(steps, None)
                 await asyncio.sleep(0)
+        end = self.partition.log.log_end_offset
         await self.wait_until(lambda: self.partition.high_watermark >= end)
         if self.closed.is_set():
             return
@@ -119,7 +120,9 @@ class CoordinatorShard(Generic[MachineT]):
                 break
             offset = read.next_offset
         yield records
-        for _ in self.machine.read_all():
+        for step in self.machine.read_all():
+            if step is not None:
+                self._perform(step, None)
             yield 0
 
     def _load_record(self, producer_id: int, record: Record | Marker, now: Timestamps) -> None:

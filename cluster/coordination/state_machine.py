@@ -37,8 +37,11 @@ class CoordinatorStateMachine(Protocol[RecordT]):
         """Load one record written by an earlier coordinator, in log order."""
         ...
 
-    def read_all(self) -> Iterator[None]:
-        """Finish loading after the last record: do the work that `read` has deferred, in steps of some milliseconds."""
+    def read_all(self) -> Iterator[CoordinatorStep[RecordT] | None]:
+        """Finish loading after the last record: do the work that `read` has deferred, in steps of some milliseconds.
+
+        Records that it yields are committed before the first request.
+        """
         ...
 
     def loaded(self, now: Timestamps, /) -> CoordinatorStep[RecordT]:

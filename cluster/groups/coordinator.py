@@ -81,10 +81,13 @@ class Coordinator:
                 raise unknown_format("a record of __consumer_offsets", f"type {int.from_bytes(key[:2])}")
             self.load(record, now)
 
-    def read_all(self) -> Iterator[None]:
-        """Decode and apply the loaded offsets in steps."""
+    def read_all(self) -> Iterator[GroupStep | None]:
+        """Decode and apply the loaded offsets in steps, and tie each to a topic's id."""
         yield from self._loader.replay(self.offsets)
         yield from self._loader.replay_pending(self.offsets)
+        yield from self.offsets.add_topic_ids(
+            lambda name: None if name in self._deleted_topics else self._context.topics.topic_id(name)
+        )
 
     def read_pending(self, producer_id: int, key: bytes, value: bytes) -> None:
         """Load an offset of a transaction."""

@@ -5,15 +5,12 @@ from collections.abc import Iterator
 from functools import lru_cache
 from uuid import UUID
 
-from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition
+from ottla.cluster.groups.offsets import OFFSETS_PER_STEP, CommittedOffset, CommittedOffsets, OffsetPartition
 from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import OFFSET_KINDS, OffsetCommitKey, OffsetCommitValue, decode_record
 from ottla.records.transactions import Marker
 from ottla.wire.errors import WireError
 from ottla.wire.primitives import read_uvarint
-
-OFFSETS_PER_STEP = 500
-"""Takes a millisecond or two."""
 
 _KIND = struct.Struct(">h")
 _LENGTH = struct.Struct(">h")
@@ -92,7 +89,7 @@ def _decoded(key: bytes, value: bytes) -> tuple[str, OffsetPartition, CommittedO
         return None
     version, offset, leader_epoch = _VALUE_START.unpack_from(value)
     committed_ms, tags, topic_id = _VALUE_END.unpack_from(value, metadata_end)
-    if version != OffsetCommitValue.TOPIC_ID_VERSION or tags != _ONLY_TOPIC_ID:
+    if version != OffsetCommitValue.VERSION or tags != _ONLY_TOPIC_ID:
         return None
     (group_length,) = _LENGTH.unpack_from(key, 2)
     topic_at = 4 + group_length

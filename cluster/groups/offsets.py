@@ -5,7 +5,7 @@ Only offsets that are committed in the log can be read, so a failover never reve
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 from uuid import UUID
 
@@ -14,6 +14,9 @@ from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue
 from ottla.cluster.groups.step import GroupStep
 from ottla.records.transactions import Marker
+
+OFFSETS_PER_STEP = 500
+"""Takes a few milliseconds."""
 
 
 class CommittedOffset(NamedTuple):
@@ -26,7 +29,7 @@ class CommittedOffset(NamedTuple):
     expires_wall_ms: int = -1
     """-1 if the configured retention time applies."""
     topic_id: UUID | None = None
-    """The topic that had the name at the commit. Offsets of release 0.1.0, and those with an expiry time, have none."""
+    """The topic that had the name at the commit. An offset of release 0.1.0 gets it when it is loaded."""
 
 
 class OffsetPartition(NamedTuple):
@@ -120,6 +123,8 @@ class CommittedOffsets:
             )
             for topic_partition, position in offsets.items()
         ]
+        if not records:
+            return GroupStep()
         self._in_flight.setdefault(group, Counter()).update(offsets.keys())
 
         def commit_ended(_: object = None) -> GroupStep:
@@ -155,6 +160,26 @@ class CommittedOffsets:
             if changed:
                 steps.append(self.commit(group, changed))
         return steps
+
+    def add_topic_ids(self, topic_id_of: Callable[[str], UUID | None]) -> Iterator[GroupStep | None]:
+        """Rewrite in steps the offsets that have no topic id, and delete those whose topic is gone.
+
+        No request may come in between: a rewritten offset would replace its commit or deletion.
+        """
+        checked = 0
+        for group, known in list(self._groups.items()):
+            unstable = self.unstable(group)
+            without_id = [partition for partition, offset in known.items() if offset.topic_id is None]
+            for first in range(0, len(without_id), OFFSETS_PER_STEP):
+                part = [key for key in without_id[first : first + OFFSETS_PER_STEP] if key not in unstable]
+                offsets = {key: known[key]._replace(topic_id=topic_id_of(key.topic)) for key in part}
+                yield self.commit(group, {key: offset for key, offset in offsets.items() if offset.topic_id})
+                yield GroupStep(
+                    records=[tombstone(group, key) for key, offset in offsets.items() if not offset.topic_id]
+                )
+            if (checked := checked + len(known)) >= 10 * OFFSETS_PER_STEP:
+                checked = 0
+                yield None
 
     def delete(self, group: str, partitions: Iterable[OffsetPartition]) -> GroupStep:
         """Delete the offsets of these partitions, which the caller has checked."""

@@ -289,10 +289,8 @@ class GroupService:
             )
         now_ms = self._now_wall_ms()
         expire_ms = now_ms + retention_ms if retention_ms >= 0 else -1
-        # No version of the record has both an expiry time and a topic id.
-        topic_id = topic.topic_id if expire_ms < 0 else None
         offset, leader_epoch = request.committed_offset, request.committed_leader_epoch
-        return CommittedOffset(offset, leader_epoch, metadata, now_ms, expire_ms, topic_id)
+        return CommittedOffset(offset, leader_epoch, metadata, now_ms, expire_ms, topic.topic_id)
 
     async def _store_offsets(
         self,

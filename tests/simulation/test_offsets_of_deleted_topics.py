@@ -2,21 +2,40 @@
 
 import pytest
 
+from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
+from ottla.cluster.groups.requests import Commit
 from ottla.kraft.metadata.requests import DeleteTopics
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.sim_cluster import until
+from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from tests.simulation.brokers import TOPIC
-from tests.simulation.object_storage.backed_up import LIMIT_S, backed_up_cluster
+from tests.simulation.object_storage.backed_up import LIMIT_S, BackedUpCluster, backed_up_cluster
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
 
-async def test_a_topic_does_not_get_the_offsets_that_a_failed_coordinator_has_not_deleted() -> None:
+async def commit_as_release_0_1_0(cluster: BackedUpCluster, offset: int) -> None:
+    """Store an offset without a topic id."""
+    await cluster.offset()
+    offsets = {OffsetPartition(TOPIC, 0): CommittedOffset(offset, -1, "", cluster.wall_ms())}
+    await cluster.leader(OFFSETS_TOPIC).coordinators.shard("g").call(Commit(OffsetCommitRequest(group_id="g"), offsets))
+
+
+@pytest.mark.parametrize("commit", ["usual", "with-retention", "of-0.1.0", "of-0.1.0-until-the-deletion"])
+async def test_a_topic_does_not_get_the_offsets_that_a_failed_coordinator_has_not_deleted(commit: str) -> None:
     async with backed_up_cluster(3, url="") as cluster:
         await cluster.create({})
         await cluster.fill(range(4))
-        await cluster.commit_offset(4)
+        if commit.startswith("of-0.1.0"):
+            await commit_as_release_0_1_0(cluster, 4)
+        else:
+            await cluster.commit_offset(4, retention_ms=3_600_000 if commit == "with-retention" else -1)
+        if commit == "of-0.1.0":
+            node_id = cluster.leader(OFFSETS_TOPIC).node_id
+            await cluster.kill(node_id)
+            await cluster.start(node_id)
+        assert await cluster.offset() == 4
         coordinator = cluster.leader(OFFSETS_TOPIC)
         if coordinator.controller.active:
             coordinator.driver.transfer_leadership()
@@ -27,6 +46,9 @@ async def test_a_topic_does_not_get_the_offsets_that_a_failed_coordinator_has_no
         await until(lambda: not any(broker.image.topic(TOPIC) for broker in others), LIMIT_S, "the deletion")
         await cluster.kill(coordinator.node_id)
         await cluster.start(coordinator.node_id)
+        if commit == "of-0.1.0-until-the-deletion":
+            # No coordinator of this release has seen the old topic, so one must see that it is gone.
+            await cluster.offset()
         await cluster.create({})
         assert await cluster.offset() == -1
         assert cluster.leader(OFFSETS_TOPIC).groups.positions(ANYBODY, "g", None) == {}

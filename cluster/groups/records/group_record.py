@@ -46,11 +46,8 @@ class OffsetCommitValue(KafkaMessage):
     expire_timestamp: int = -1
     topic_id: UUID | None = None
 
-    VERSION: ClassVar[int] = 3
-    EXPIRING_VERSION: ClassVar[int] = 1
-    """The only version with an expiry time. Clients that request one do not use leader epochs."""
-    TOPIC_ID_VERSION: ClassVar[int] = 4
-    """Release 0.1.0 reads this version, too, and skips the id."""
+    VERSION: ClassVar[int] = 4
+    """Release 0.1.0 reads this version, too, and skips its tagged fields."""
     FLEXIBLE: ClassVar[int] = 4
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("offset", "int64", 0, 4),
@@ -59,6 +56,8 @@ class OffsetCommitValue(KafkaMessage):
         Field("commit_timestamp", "int64", 0, 4),
         Field("expire_timestamp", "int64", 1, 1),
         Field("topic_id", "uuid", 4, 4, nullable_since=4, tag=0),
+        # Kafka has no version with both an expiry time and a topic id. Its tools skip this tag.
+        Field("expire_timestamp", "int64", 4, 4, tag=100),
     )
 
 
@@ -104,13 +103,7 @@ def encode_value(value: Value | None) -> bytes | None:
     """Encode a record's value."""
     if value is None:
         return None
-    version = value.VERSION
-    if isinstance(value, OffsetCommitValue) and value.expire_timestamp >= 0:
-        version = value.EXPIRING_VERSION
-    elif isinstance(value, OffsetCommitValue) and value.topic_id is not None:
-        version = value.TOPIC_ID_VERSION
-    flexible = version >= value.FLEXIBLE
-    return _PREFIX.pack(version) + bytes(encode(value, version, flexible))
+    return _PREFIX.pack(value.VERSION) + bytes(encode(value, value.VERSION, value.VERSION >= value.FLEXIBLE))
 
 
 def decode_record(key: bytes, value: bytes | None) -> GroupRecord | None:

@@ -40,7 +40,7 @@ def _fields(message: KafkaMessage, version: int) -> dict[str, Any]:
     for field in message.FIELDS:
         if field.since <= version <= field.until:
             value = getattr(message, field.name)
-            if field.tag >= 0 and value is None:
+            if field.tag >= 0 and value == getattr(type(message)(), field.name):
                 # Kafka's tool leaves it out, too.
                 continue
             if isinstance(message, MemberMetadata) and field.name in _OF_MEMBERS:

@@ -62,7 +62,7 @@ class Node:
 
     async def commit(self, topic: str, offset: int) -> None:
         request = OffsetCommitRequest(group_id=G, generation_id_or_member_epoch=-1)
-        positions = {OffsetPartition(topic, 0): CommittedOffset(offset, -1, "", NOW_MS)}
+        positions = {OffsetPartition(topic, 0): CommittedOffset(offset, -1, "", NOW_MS, topic_id=topic_id(topic))}
         await self.all.shard(G).call(Commit(request, positions))
 
     def committed(self) -> dict[str, int]:

@@ -27,7 +27,6 @@ VALUES = st.none() | st.builds(
     metadata=st.text(max_size=5) | st.just("m" * 200),
     topic_id=st.none() | st.uuids(),
     commit_timestamp=st.integers(0, 2**62),
-    # An expiry time requires an older record version, which has no leader epoch.
     expire_timestamp=st.sampled_from([-1, -1, 5]),
 )
 

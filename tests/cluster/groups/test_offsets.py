@@ -181,7 +181,7 @@ def test_an_offset_does_not_expire_while_it_is_recommitted() -> None:
 
 
 def test_an_explicit_offset_expiry_survives_a_coordinator_change() -> None:
-    """retention_time_ms of OffsetCommit 2 to 4. Kafka stores it in record version 1, the only one with this field."""
+    """retention_time_ms of OffsetCommit 2 to 4."""
     lab = Lab(offsets_retention_ms=DAY_MS)
     lab.commit(9, expires_wall_ms=lab.wall_ms + 3 * DAY_MS)
     after = lab.reload()

@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable
 from typing import Any
+from uuid import UUID
 
 import pytest
 
@@ -20,7 +21,15 @@ from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tests.cluster.groups.consumer.harness import CALLER, G, Harness, SeesAllTopics, first_heartbeat, heartbeat
+from tests.cluster.groups.consumer.harness import (
+    CALLER,
+    G,
+    Harness,
+    SeesAllTopics,
+    first_heartbeat,
+    heartbeat,
+    topic_id,
+)
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.storage.batches import NOW_MS
 from tests.support.clocks import LoopSetClock
@@ -30,6 +39,7 @@ OLD_CLIENT = MemberClient("old", "/127.0.0.1", knows_member_id_required=False)
 DELAY_S = 3
 """How long an empty group waits for more members before its first rebalance."""
 WAITS_S = 300.0
+TOPIC_ID = topic_id("t")
 
 
 class Node:
@@ -71,8 +81,9 @@ class Node:
         request = HeartbeatRequest(group_id=G, generation_id=joined.generation_id, member_id=joined.member_id)
         await self.shard.call(Heartbeat(request))
 
-    async def commit(self, count: int, metadata: str = "") -> None:
-        positions = {OffsetPartition("t", number): CommittedOffset(1, -1, metadata, NOW_MS) for number in range(count)}
+    async def commit(self, count: int, metadata: str = "", topic_id: UUID | None = TOPIC_ID) -> None:
+        position = CommittedOffset(1, -1, metadata, NOW_MS, topic_id=topic_id)
+        positions = {OffsetPartition("t", number): position for number in range(count)}
         request = OffsetCommitRequest(group_id=G, generation_id_or_member_epoch=-1)
         await self.shard.call(Commit(request, positions))
 
@@ -163,6 +174,22 @@ def test_a_group_that_does_not_fit_into_one_batch_is_refused_for_good() -> None:
         with pytest.raises(OttlaError) as refused:
             await node.shard.call(Sync(request))
         assert refused.value.code == ErrorCode.MESSAGE_TOO_LARGE
+
+    on_node(work)
+
+
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_offsets_without_a_topic_id_get_it_before_the_first_request(is_created_again: bool) -> None:
+    async def work(node: Node) -> None:
+        await node.commit(RECORDS_PER_STEP + 1, topic_id=None)
+        after = Node(node.partition)
+        if is_created_again:
+            after.coordinator.update_topics(Harness({"t": 3}).topics, deleted=["t"])
+        await after.shard.load(asyncio.Lock())
+        offsets = list(after.shard.require_loaded().offsets.of(G).values())
+        expected = CommittedOffset(1, -1, "", NOW_MS, topic_id=TOPIC_ID)
+        assert offsets == ([] if is_created_again else [expected] * (RECORDS_PER_STEP + 1))
+        after.shard.close()
 
     on_node(work)
 

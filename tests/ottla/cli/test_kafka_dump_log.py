@@ -129,7 +129,7 @@ def test_group_records_are_shown_decoded() -> None:
     value = OffsetCommitValue(offset=3, metadata="note", commit_timestamp=NOW_MS)
     assert key_and_value(encode_key(position), encode_value(value)) == (
         '{"type":"1","data":{"group":"g","topic":"t","partition":0}}',
-        '{"version":"3","data":{"offset":3,"leaderEpoch":-1,"metadata":"note","commitTimestamp":1700000000000}}',
+        '{"version":"4","data":{"offset":3,"leaderEpoch":-1,"metadata":"note","commitTimestamp":1700000000000}}',
     )
     assert key_and_value(encode_key(position), None) == (
         '{"type":"1","data":{"group":"g","topic":"t","partition":0}}',

@@ -93,7 +93,9 @@ class TransactionCluster(SimCluster):
         assert all(self.values(broker) == self.values() for broker in self.brokers())
         return self.values()
 
-    async def commit_offset(self, offset: int, producer: "RawProducer | None" = None, generation: int = -1) -> int:
+    async def commit_offset(
+        self, offset: int, producer: "RawProducer | None" = None, generation: int = -1, retention_ms: int = -1
+    ) -> int:
         """Commit an offset of group g, and return the error code."""
         await self.offset()
         broker, transactional = self.leader(OFFSETS_TOPIC), None
@@ -109,7 +111,9 @@ class TransactionCluster(SimCluster):
         topic = OffsetCommitRequestTopic(
             name=TOPIC, partitions=(OffsetCommitRequestPartition(committed_offset=offset),)
         )
-        request = OffsetCommitRequest(group_id="g", generation_id_or_member_epoch=generation, topics=(topic,))
+        request = OffsetCommitRequest(
+            group_id="g", generation_id_or_member_epoch=generation, retention_time_ms=retention_ms, topics=(topic,)
+        )
         return (await broker.groups.commit(ANYBODY, request, transactional)).topics[0].partitions[0].error_code
 
     async def offset(self) -> int | None:
