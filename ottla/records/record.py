@@ -301,7 +301,7 @@ def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:  # no
             if when.bit_length() > 63:
                 when = _wrapped(when)
             if place == last_place:
-                # The error must come before the last record, so that it has an offset to offset_delta it belongs.
+                # The error must come before the last record, so that it has an offset to which it belongs.
                 _check_end(header, data, position)
             # This is what Record(...) does, in a third of the time.
             yield new(Record, (base_offset + offset, when, key, value, headers))
