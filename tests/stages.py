@@ -29,7 +29,7 @@ NIGHTLY = {
     "endurance": r"integration/(day|endurance)/",
     "churn": r"integration/churn/",
     "object-storage": r"integration/object_storage/",
-    "upgrade": r"integration/upgrade/",
+    "upgrade": r"integration/(formats|upgrade)/",
     "coordinator-kills": r"integration/test_coordinator_kills.py",
     "transaction-kills": r"integration/test_transaction_kills.py",
     "share-kills": r"integration/test_share_kills.py",

@@ -14,3 +14,21 @@ REQUEST_ID = "1f9a3c1e-8f0c-4a64-9a3e-000000000001"
 DELAYED = "delivered late"
 QUOTA = 1_000_000.0
 SESSION_MS = "50000"
+
+SETTINGS = {"log.retention.ms": "-1", "offsets.retention.minutes": str(2**31 - 1)}
+"""Nodes need these settings, because the day of the recording will be long ago."""
+METADATA_LEVELS = {"0.1.0": 2, "0.2.0": 4}
+
+# Since 0.2.0.
+BACKUP, VALUES = "backup", "values"
+"""The folders of the cluster's object store and of the large values, beside the data directories."""
+PAYMENTS = ("payments", "tiered-payments")
+"""Each transaction wrote to both topics. The first records of the second are only in the object store."""
+TRANSACTIONAL_ID = "till"
+TRANSACTIONS = (b"committed 1", b"aborted", b"committed 2", b"open")
+"""The value that each transaction wrote, which says how it ended. Each also sent its index as an offset of `audit`."""
+JOBS = (b"accepted 1", b"released", b"rejected", b"accepted 2")
+"""The records of the share group `workers`. Each value says how the record was acknowledged."""
+RETAINED = 30
+"""The offset of the group `archive`, which was committed with its own retention time."""
+LARGE_VALUE = b"scan" * 300_000

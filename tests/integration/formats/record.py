@@ -8,27 +8,117 @@ import random
 import sys
 import tarfile
 import tempfile
+from contextlib import closing
 from pathlib import Path
 
 import confluent_kafka
 import grpc
 
 import ottla
+from ottla.client.kafka.client import KafkaClient
+from ottla.client.offsets import OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.v1 import admin_pb2, log_pb2, messaging_pb2, messaging_pb2_grpc
+from ottla.wire.messages import offset_commit
 from tests.integration.formats import contents
 from tests.integration.groups_lab import until
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 FOLDER = Path(__file__).parent
+CENTURY_MS = 100 * 365 * 24 * 3600 * 1000
+SETTINGS = {
+    **contents.SETTINGS,
+    **LONG_LEASE,
+    "log.retention.check.interval.ms": "1000",
+    "metadata.log.max.record.bytes.between.snapshots": "32768",
+}
+
+
+async def _topics(cluster: LocalCluster) -> None:
+    async with ottla.Admin(cluster.bootstrap) as admin:
+        await admin.create_topic("orders", partitions=2)
+        await admin.create_topic("prices", partitions=1, configs={"cleanup.policy": "compact"})
+        for topic in ("reminders", "jobs", "scans"):
+            await admin.create_topic(topic, partitions=1)
+        # Only a closed segment has index files, and only a closed segment leaves the disks.
+        small = {"segment.bytes": "200"}
+        tiered = {**small, "remote.storage.enable": "true", "local.retention.ms": "1000"}
+        for topic, configs in zip(contents.PAYMENTS, (small, tiered), strict=True):
+            await admin.create_topic(topic, partitions=1, configs=configs)
+
+
+def _transactions(cluster: LocalCluster) -> None:
+    """Commit and abort transactions with records and offsets, and leave the last one open."""
+    servers = {"bootstrap.servers": cluster.nodes[0].kafka}
+    producer = confluent_kafka.Producer(
+        {**servers, "transactional.id": contents.TRANSACTIONAL_ID, "transaction.timeout.ms": 900_000}
+    )
+    producer.init_transactions(LIMIT_S)
+    with closing(confluent_kafka.Consumer({**servers, "group.id": "audit"})) as consumer:
+        for index, value in enumerate(contents.TRANSACTIONS):
+            producer.begin_transaction()
+            for topic in contents.PAYMENTS:
+                producer.produce(topic, value)
+            offsets = [confluent_kafka.TopicPartition("orders", 0, index)]
+            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), LIMIT_S)
+            assert producer.flush(LIMIT_S) == 0
+            if value.startswith(b"committed"):
+                producer.commit_transaction(LIMIT_S)
+            elif value == b"aborted":
+                producer.abort_transaction(LIMIT_S)
+
+
+async def _jobs(cluster: LocalCluster) -> None:
+    async with ottla.Admin(cluster.bootstrap) as admin, ottla.Producer(cluster.bootstrap) as producer:
+        group = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_GROUP, name="workers")
+        await admin.alter_configs(group, set_={"share.auto.offset.reset": "earliest"})
+        for job in contents.JOBS:
+            await producer.send("jobs", job)
+
+
+def _share_member(cluster: LocalCluster) -> None:
+    """Leave a released record before finished ones, so that the start offset alone does not describe the group."""
+    types = confluent_kafka.AcknowledgeType
+    settings = {"bootstrap.servers": cluster.nodes[0].kafka, "share.acknowledgement.mode": "explicit"}
+    with closing(confluent_kafka.ShareConsumer({**settings, "group.id": "workers"})) as consumer:
+        consumer.subscribe(["jobs"])
+        while not (jobs := consumer.poll(1.0)):
+            pass
+        assert tuple(job.value() for job in jobs) == contents.JOBS
+        for job, outcome in zip(jobs, (types.ACCEPT, types.RELEASE, types.REJECT, types.ACCEPT), strict=True):
+            consumer.acknowledge(job, outcome)
+        assert not any(consumer.commit_sync(LIMIT_S).values())
+
+
+async def _retained(cluster: LocalCluster) -> None:
+    """Commit an offset with its own retention time, which only versions 2 to 4 of OffsetCommit have."""
+    partition = offset_commit.OffsetCommitRequestPartition(partition_index=0, committed_offset=contents.RETAINED)
+    topic = offset_commit.OffsetCommitRequestTopic(name="orders", partitions=(partition,))
+    request = offset_commit.OffsetCommitRequest(group_id="archive", retention_time_ms=CENTURY_MS, topics=(topic,))
+    with closing(KafkaClient(cluster.nodes[0].kafka)) as client:
+        await client.refresh_metadata()
+        coordinator = await client.find_coordinator(1, "archive")
+        response = await client.call(coordinator.node_id, request, offset_commit.OffsetCommitResponse, 2)
+    assert not response.topics[0].partitions[0].error_code, response
+
+
+async def _large_value(cluster: LocalCluster) -> None:
+    (cluster.folder / contents.VALUES).mkdir()
+    store = (cluster.folder / contents.VALUES).as_uri()
+    config = ottla.ClientConfig({"bootstrap.servers": cluster.bootstrap, "claim.check.url": store})
+    async with ottla.Producer(config) as producer:
+        await producer.send_and_wait("scans", contents.LARGE_VALUE)
+
+
+async def _tiered(cluster: LocalCluster) -> None:
+    first_segments = f"node*/{contents.PAYMENTS[1]}-0/{0:020}*.log"
+    await until(lambda: not any(cluster.folder.glob(first_segments)), "the first records have left the disks")
 
 
 async def _records(cluster: LocalCluster) -> None:
     async with ottla.Admin(cluster.bootstrap) as admin, ottla.Producer(cluster.bootstrap) as producer:
-        await admin.create_topic("orders", partitions=2)
-        await admin.create_topic("prices", partitions=1, configs={"cleanup.policy": "compact"})
-        await admin.create_topic("reminders", partitions=1)
         for order in contents.ORDERS:
             await producer.send("orders", str(order).encode(), key=b"order %d" % order, headers=[("shop", b"north")])
         for price in ("1", "2", *contents.PRICES.values()):
@@ -98,22 +188,34 @@ async def _handled(cluster: LocalCluster) -> None:
         await dead_letters.edit(by_order[contents.EDITED], contents.NEW_VALUE)
 
 
+async def _restore_point(cluster: LocalCluster) -> None:
+    async with ottla.Admin(cluster.bootstrap) as admin:
+        await admin.create_restore_point(LIMIT_S)
+        (end,) = (await admin.offsets({("reminders", 0): OffsetSpec.LATEST})).values()
+        assert end.offset == 1, "the delayed record is delivered already: record again when the machine is less busy"
+
+
 def main() -> None:
     """Record the data of this version."""
     with tempfile.TemporaryDirectory() as folder:
-        # The offsets were committed on a day that will be long ago.
-        settings = {"offsets.retention.minutes": str(2**31 - 1)}
-        cluster = LocalCluster.init(
-            Path(folder) / "cluster", base_port=free_base_port(3, random.Random()), settings=settings
-        )
+        cluster = LocalCluster.init(Path(folder), base_port=free_base_port(3, random.Random()), settings=SETTINGS)
         cluster.start_stopped()
         try:
             asyncio.run(cluster.up())
+            asyncio.run(cluster.enable_backup())
+            asyncio.run(_topics(cluster))
+            _transactions(cluster)
+            asyncio.run(_jobs(cluster))
+            _share_member(cluster)
+            asyncio.run(_retained(cluster))
+            asyncio.run(_large_value(cluster))
+            asyncio.run(_tiered(cluster))
             asyncio.run(_records(cluster))
             _published(cluster)
             asyncio.run(_committed(cluster))
             _classic_member(cluster)
             asyncio.run(_handled(cluster))
+            asyncio.run(_restore_point(cluster))
         finally:
             cluster.down()
         with tarfile.open(FOLDER / f"{sys.argv[1]}.tar.xz", "w:xz") as packed:
@@ -121,7 +223,7 @@ def main() -> None:
 
 
 def _stored(info: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Take only the data directories: the configuration names this machine's ports."""
+    """Take only the data directories and the stores: the configuration names this machine's ports."""
     info.uid = info.gid = 0
     info.uname = info.gname = ""
     is_beside = info.name.count("/") == 1 and info.isfile()

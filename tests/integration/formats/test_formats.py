@@ -1,15 +1,26 @@
 """Nodes and clients of this version continue with the data of every earlier release."""
 
 import asyncio
+import shutil
 import tarfile
+import time
 from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
+import confluent_kafka
 import pytest
 
 import ottla
 from ottla.client.records import TopicPartition
-from ottla.common.formats import LEVEL_OF_0_1_0
+from ottla.kraft.metadata.records import (
+    LATEST_METADATA_LEVEL,
+    MIN_METADATA_LEVEL,
+    OBJECT_STORAGE_LEVEL,
+    SHARE_GROUPS_LEVEL,
+    TRANSACTIONS_LEVEL,
+)
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2
 from tests.integration.conftest import running
@@ -20,19 +31,56 @@ from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("ci")
 
-RECORDED = sorted(Path(__file__).parent.glob("*.tar.xz"))
+FOLDER = Path(__file__).parent
 
 
-@pytest.fixture(params=RECORDED, ids=lambda path: path.name.removesuffix(".tar.xz"), scope="module")
-def recorded(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+class Source(NamedTuple):
+    """Where a cluster has its data from: a release's data directories, or only its backup."""
+
+    release: str
+    is_backup: bool
+
+
+def since(level: int) -> pytest.MarkDecorator:
+    """Run a test on the data of each release that has this metadata level."""
+    # With the newest first, a source has the same index in all tests, so pytest starts its cluster only once.
+    releases = [release for release, latest in reversed(contents.METADATA_LEVELS.items()) if latest >= level]
+    sources = []
+    for release in releases:
+        sources.append(pytest.param(Source(release, is_backup=False), id=release))
+        if contents.METADATA_LEVELS[release] >= OBJECT_STORAGE_LEVEL:
+            nightly = pytest.mark.level("nightly")
+            sources.append(pytest.param(Source(release, is_backup=True), id=f"{release}-restored", marks=nightly))
+    return pytest.mark.parametrize("source", sources, scope="module")
+
+
+@pytest.fixture(scope="module")
+def recorded(source: Source, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     """Three nodes of this version on the data of an earlier one."""
     folder = tmp_path_factory.mktemp("recorded") / "cluster"
-    with tarfile.open(request.param) as packed:
+    with tarfile.open(FOLDER / f"{source.release}.tar.xz") as packed:
         packed.extractall(folder, filter="data")
-    yield from running(folder)
+    store = folder / contents.BACKUP
+    if source.is_backup:
+        for data_directory in folder.glob("node*"):
+            shutil.rmtree(data_directory)
+    with contextmanager(running)(folder, contents.SETTINGS) as cluster:
+        if store.exists():
+            # The metadata names the folder in which the release was recorded.
+            with ottla.sync.Admin(cluster.bootstrap) as admin:
+                all_brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
+                admin.alter_configs(all_brokers, set_={"remote.storage.url": store.as_uri()})
+        if source.is_backup:
+            command(cluster, f"restore --from {store.as_uri()}")
+        yield cluster
 
 
-def test_records_offsets_and_settings_are_there(recorded: LocalCluster) -> None:
+def test_each_archive_is_tested() -> None:
+    assert {path.name.removesuffix(".tar.xz") for path in FOLDER.glob("*.tar.xz")} == contents.METADATA_LEVELS.keys()
+
+
+@since(MIN_METADATA_LEVEL)
+def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: Source) -> None:
     async def check() -> None:
         async with ottla.Admin(recorded.bootstrap) as admin, ottla.Consumer(recorded.bootstrap) as consumer:
             consumer.assign([("orders", 0), ("orders", 1), ("prices", 0), ("reminders", 0)], start="earliest")
@@ -58,11 +106,13 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster) -> None:
             assert (found_offset.offset, found_offset.metadata) == (contents.COMMITTED, contents.METADATA)
 
     asyncio.run(check())
-    assert f"metadata level {LEVEL_OF_0_1_0}" in command(recorded, "cluster describe")
+    level = LATEST_METADATA_LEVEL if source.is_backup else contents.METADATA_LEVELS[source.release]
+    assert f"metadata level {level}" in command(recorded, "cluster describe")
     assert "stock" in command(recorded, "groups list")
     command(recorded, "cluster check --wait 60s")
 
 
+@since(MIN_METADATA_LEVEL)
 async def test_the_app_handles_what_its_earlier_version_had_not_finished(recorded: LocalCluster) -> None:
     app = ottla.App("shop", bootstrap=recorded.bootstrap)
     attempts: dict[int, int] = {}
@@ -78,3 +128,57 @@ async def test_the_app_handles_what_its_earlier_version_had_not_finished(recorde
         assert {order: attempts[order] for order in contents.RETRIED} == dict.fromkeys(contents.RETRIED, 2)
         assert await dead_letters.redrive(await dead_letters.find()) == len(redriven)
         await until(lambda: attempts.keys() == before | redriven, "the dead letters are handled")
+
+
+async def _values(consumer: ottla.Consumer, topic: str, last: bytes) -> list[bytes | None]:
+    """Read a topic from its start up to a value."""
+    consumer.assign([(topic, 0)], start="earliest")
+    values: list[bytes | None] = []
+    async with asyncio.timeout(LIMIT_S):
+        while last not in values:
+            values += [record.value for record in await consumer.poll(1.0)]
+    return values
+
+
+@since(TRANSACTIONS_LEVEL)
+async def test_only_committed_transactions_count_on_the_disks_and_in_the_store(recorded: LocalCluster) -> None:
+    # The coordinator aborts the open transaction for the new producer, unless it has done so after the timeout.
+    producer = ottla.Producer(recorded.bootstrap, transactional_id=contents.TRANSACTIONAL_ID)
+    async with producer, producer.transaction() as transaction:
+        for topic in contents.PAYMENTS:
+            await transaction.send(topic, b"new")
+    committed = [value for value in contents.TRANSACTIONS if value.startswith(b"committed")]
+    async with ottla.Consumer(recorded.bootstrap, isolation_level="read_committed") as consumer:
+        for topic in contents.PAYMENTS:
+            assert await _values(consumer, topic, b"new") == [*committed, b"new"], topic
+    assert await _offset(recorded, "audit") == contents.TRANSACTIONS.index(committed[-1])
+
+
+async def _offset(cluster: LocalCluster, group: str) -> int | None:
+    async with ottla.Admin(cluster.bootstrap) as admin:
+        (committed,) = (await admin.group_offsets(group, [TopicPartition("orders", 0)])).values()
+    return None if committed is None else committed.offset
+
+
+@since(SHARE_GROUPS_LEVEL)
+def test_a_share_group_gets_only_its_unfinished_records(recorded: LocalCluster) -> None:
+    with ottla.sync.Producer(recorded.bootstrap) as producer:
+        producer.send_and_wait("jobs", b"new")
+    settings = {"bootstrap.servers": recorded.nodes[0].kafka, "group.id": "workers"}
+    deliveries: dict[bytes | None, int | None] = {}
+    deadline_s = time.perf_counter() + LIMIT_S
+    with closing(confluent_kafka.ShareConsumer(settings)) as consumer:
+        consumer.subscribe(["jobs"])
+        while b"new" not in deliveries:
+            assert time.perf_counter() < deadline_s, deliveries
+            deliveries |= {job.value(): job.delivery_count() for job in consumer.poll(0.2)}
+    assert deliveries == {b"released": 2, b"new": 1}
+
+
+@since(contents.METADATA_LEVELS["0.2.0"])
+async def test_a_large_value_and_an_offset_with_its_own_retention_are_there(recorded: LocalCluster) -> None:
+    store = (recorded.folder / contents.VALUES).as_uri()
+    config = ottla.ClientConfig({"bootstrap.servers": recorded.bootstrap, "claim.check.url": store})
+    async with ottla.Consumer(config) as consumer:
+        assert len(await _values(consumer, "scans", contents.LARGE_VALUE)) == 1
+    assert await _offset(recorded, "archive") == contents.RETAINED
