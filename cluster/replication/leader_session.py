@@ -241,20 +241,23 @@ class LeaderSession:
         self._replicas.consider_join(partition)
 
     async def _send(self) -> None:
+        loop, ack_deadline_s = asyncio.get_running_loop(), 0.0
         while True:
             await self._wake.wait()
             self._wake.clear()
             while self._replies or (self._subscriptions.ready and self._bytes_in_flight < WINDOW_BYTES):
+                # Waiting only when there is something to send saves most frames a timer and a task switch.
+                if not self._next_frame_due.is_set() and loop.time() < ack_deadline_s:
+                    await self._wait_for_ack(ack_deadline_s)
                 sent_before, self._new_bytes = self._bytes_sent, 0
                 self._next_frame_due.clear()
                 frame = self._next_frame()
                 is_small = 0 < self._bytes_sent - sent_before < SMALL_FRAME_BYTES and not self._subscriptions.ready
                 await (asyncio.sleep(0) if frame is None else self._stream.send(frame))
-                if is_small:
-                    await self._wait_for_ack()
+                ack_deadline_s = loop.time() + ACK_WAIT_S if is_small else 0.0
 
-    async def _wait_for_ack(self) -> None:
-        timer = asyncio.get_running_loop().call_later(ACK_WAIT_S, self._next_frame_due.set)
+    async def _wait_for_ack(self, deadline_s: float) -> None:
+        timer = asyncio.get_running_loop().call_at(deadline_s, self._next_frame_due.set)
         try:
             await self._next_frame_due.wait()
         finally:

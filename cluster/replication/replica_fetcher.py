@@ -538,7 +538,7 @@ class ReplicaFetcher:
 def _end_of_unannounced_gaps(following: _FollowedPartition, data: PartitionDataIn) -> int:
     """Return the end of compacted batches that no superseding end has preceded, or 0. Only release 0.1.0 sends such."""
     log_ = following.partition.log
-    if log_.knows_superseding_end or following.superseding_offset or not log_.config.compacts:
+    if not log_.config.compacts or log_.knows_superseding_end or following.superseding_offset:
         return 0
     end_offset, expected = 0, log_.log_end_offset
     # `_apply_update` reports invalid batches.
