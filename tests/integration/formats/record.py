@@ -31,6 +31,8 @@ CENTURY_MS = 100 * 365 * 24 * 3600 * 1000
 SETTINGS = {
     **contents.SETTINGS,
     **LONG_LEASE,
+    # The tests start the nodes before they can name the store's new folder. A scrub would report its objects as lost.
+    "backup.scrub.enable": "false",
     "log.retention.check.interval.ms": "1000",
     "metadata.log.max.record.bytes.between.snapshots": "32768",
 }
