@@ -46,6 +46,7 @@ log = get_logger("coordination")
 
 AnswerT = TypeVar("AnswerT")
 LOAD_BYTES = 1 << 20
+WRITE_RETRY_S = 1.0
 RECORDS_PER_STEP = 1000
 """One step of loading reads this many records, which takes two or three milliseconds."""
 
@@ -80,10 +81,12 @@ class CoordinatorShard(Generic[MachineT]):
         """
         began_ms = self._clock.now_ms()
         steps, records = self._read(self.partition.log.log_end_offset), 0
-        step: int | NotCachedError | None = 0
+        step: int | NotCachedError | CoordinatorStep[Any] | None = 0
         while step is not None:
             if isinstance(step, NotCachedError):
                 await step.load()
+            elif isinstance(step, CoordinatorStep):
+                await self._perform_when_writable(step)
             else:
                 records += step
             async with load_lock:
@@ -104,8 +107,22 @@ class CoordinatorShard(Generic[MachineT]):
         write_log = log.info if records else log.debug
         write_log("coordinator loaded", partition=self.partition.name, records=records, took_ms=took_ms)
 
-    def _read(self, end: int) -> Iterator[int | NotCachedError]:
-        """Read everything before `end`, yielding the number of records after each step."""
+    async def _perform_when_writable(self, step: CoordinatorStep[Any]) -> None:
+        for attempt in count():
+            if self.closed.is_set() or not step.records:
+                return
+            try:
+                appended = self._append_records(step)
+            except OttlaError as error:
+                if not attempt:
+                    log.warning("coordinator loads when it can write", partition=self.partition.name, error=str(error))
+                await asyncio.sleep(WRITE_RETRY_S)
+            else:
+                self._apply_when_committed(appended, step, None)
+                return
+
+    def _read(self, end: int) -> Iterator[int | NotCachedError | CoordinatorStep[Any]]:
+        """Read everything before `end`. After each step, yield the number of records read, or the records to write."""
         offset, records, now = self.partition.log.local_start_offset, 0, self._now()
         while offset < end:
             read = yield from read_in_steps(partial(self.partition.read, offset, LOAD_BYTES, end_offset=end))
@@ -121,9 +138,7 @@ class CoordinatorShard(Generic[MachineT]):
             offset = read.next_offset
         yield records
         for step in self.machine.read_all():
-            if step is not None:
-                self._perform(step, None)
-            yield 0
+            yield 0 if step is None else step
 
     def _load_record(self, producer_id: int, record: Record | Marker, now: Timestamps) -> None:
         if isinstance(record, Marker):
@@ -247,15 +262,18 @@ class CoordinatorShard(Generic[MachineT]):
         if not step.records:
             self._apply_committed(step, key, -1)
             return
-        now = self._now()
-        data = batches(step.records, now.wall_ms, self.partition.log.config.max_message_bytes, step.producer)
-        append = data if step.producer is None else TransactionalAppend(data, step.producer, from_coordinator=True)
         try:
-            appended = self._append(append, now)
+            appended = self._append_records(step)
         except OttlaError as error:
             self._fail_step(step, error, key)
             return
         self._apply_when_committed(appended, step, key)
+
+    def _append_records(self, step: CoordinatorStep[Any]) -> Appended:
+        now = self._now()
+        data = batches(step.records, now.wall_ms, self.partition.log.config.max_message_bytes, step.producer)
+        append = data if step.producer is None else TransactionalAppend(data, step.producer, from_coordinator=True)
+        return self._append(append, now)
 
     def _append(self, append: LeaderAppend, now: Timestamps) -> Appended:
         appended = self.partition.append_as_leader(append, acks_all=True, now_wall_ms=now.wall_ms, now_ms=now.now_ms)

@@ -194,6 +194,22 @@ def test_offsets_without_a_topic_id_get_it_before_the_first_request(is_created_a
     on_node(work)
 
 
+def test_loading_waits_until_the_topic_ids_can_be_stored() -> None:
+    async def work(node: Node) -> None:
+        await node.commit(1, topic_id=None)
+        state = lead(node.partition, 2, isr=(1,), min_isr=2)
+        after = Node(node.partition)
+        loading = asyncio.create_task(after.shard.load(asyncio.Lock()))
+        await asyncio.sleep(10)
+        assert not after.shard.is_loaded
+        state.min_insync_replicas = 1
+        await loading
+        assert [offset.topic_id for offset in after.coordinator.offsets.of(G).values()] == [TOPIC_ID]
+        after.shard.close()
+
+    on_node(work)
+
+
 def test_loading_yields_to_other_tasks() -> None:
     """Otherwise the other partitions that this node leads would stall during the load."""
 
