@@ -220,7 +220,12 @@ def _consume(cluster: ProcessCluster, topic: str, records: int) -> Transfer:
 def create_topic(admin: AdminClient, partitions: int, config: dict[str, str] | None = None) -> str:
     """Create a topic with a new name, and wait until its replicas are in sync."""
     topic = f"bench-{uuid.uuid4().hex[:8]}"
-    admin.create_topics([NewTopic(topic, partitions, REPLICAS, config=config or {})])[topic].result(TIMEOUT_S)
+    try:
+        admin.create_topics([NewTopic(topic, partitions, REPLICAS, config=config or {})])[topic].result(TIMEOUT_S)
+    except KafkaException as error:
+        # A busy broker may forward the request to the controller twice.
+        if error.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
+            raise
     wait_until(lambda: is_in_sync(admin, topic, partitions), f"{topic} has no leaders")
     return topic
 
