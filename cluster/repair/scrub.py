@@ -278,7 +278,8 @@ class Scrub:
         return is_complete
 
     def _allowed_s(self, read_bytes: int) -> float:
-        return max(read_bytes, READ_BYTES_MIN) / self._config.value("log.scrub.max.bytes.per.second")
+        bytes_per_s: int = self._config.value("log.scrub.max.bytes.per.second")
+        return max(read_bytes, READ_BYTES_MIN) / bytes_per_s
 
     async def _pace(self, read_bytes: int) -> None:
         self.read_bytes += read_bytes
