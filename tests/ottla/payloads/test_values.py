@@ -133,7 +133,7 @@ def test_a_tombstone_is_none_where_that_is_allowed(annotation: Any, expected: An
         (str, b"\xff", "valid str: 'utf-8' codec"),
         (messages.Money, b"\x0a", "valid Money: "),
         (Order, b'{"customer":' * 1_000_000, "valid Order: "),
-        (list, b"[" * 10_000_000, "valid list: maximum recursion"),
+        (list, b"[" * 10_000_000, "valid list: (maximum recursion|Stack overflow)"),
         (Order, b"\xff" * 10_000_000, "valid Order: "),
         (OrderModel, b"{" * 10_000_000, "valid OrderModel: "),
         (messages.Money, b"\xff" * 10_000_000, "valid Money: "),

@@ -40,6 +40,10 @@ class System(ModuleType):
         # importlib creates every module with `type(sys)(name)`.
         return ModuleType(name)
 
+    def __getattr__(self, name: str) -> Any:
+        # Without this method, Python 3.14 soon reads the module's dictionary instead of the property.
+        raise AttributeError(f"module 'sys' has no attribute {name!r}")
+
     @property
     def platform(self) -> str:
         caller = sys._getframe(1).f_globals
