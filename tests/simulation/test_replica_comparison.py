@@ -54,6 +54,7 @@ async def test_a_replica_that_two_others_contradict_is_copied_again_after_its_st
         await until(lambda: contested_logs(cluster) == 1, 5, "the comparison")
         await until(lambda: not contested_logs(cluster), LIMIT_S, "the copy")
         await until_equal(cluster)
+        assert await problems_after_a_scrub(cluster) == []
         (stray,) = await broker_of(cluster, wrong).replicas.stray_logs.all()
         assert (stray.start_offset, stray.end_offset) == (10, 12)
         await cluster.move_to(wrong, 3 - wrong, 3)
