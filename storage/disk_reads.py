@@ -4,7 +4,7 @@ A read first uses only the page cache. If a part of it is not there, a thread re
 again with the result. So all of its checks, such as the leader epoch and the high watermark, hold when it returns.
 """
 
-from collections.abc import Callable, Generator, Hashable
+from collections.abc import Awaitable, Callable, Generator, Hashable
 from functools import partial
 from typing import Any, Protocol, TypeVar, cast
 
@@ -27,11 +27,22 @@ class _Segment(Protocol):
 class DiskReads:
     """What threads have read for one read of a log. It does not depend on the page cache to keep anything."""
 
-    __slots__ = ("_results",)
+    __slots__ = ("_finished", "_results")
 
     def __init__(self) -> None:
         self._results: dict[tuple[_Segment, Hashable], tuple[int, Any]] = {}
         """The segment's size at the time, and the job's result or error."""
+        self._finished: tuple[Hashable, ...] = ()
+
+    def require_finished(self, key: Hashable, job: Callable[[], Awaitable[None]]) -> None:
+        """Raise NotCachedError unless this read has already waited for a job on the event loop."""
+
+        async def load() -> None:
+            await job()
+            self._finished += (key,)
+
+        if key not in self._finished:
+            raise NotCachedError(load)
 
     def from_cache(self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:
         """Run a job on the cached bytes of a segment's file. If that is not enough, continue as `from_thread`."""

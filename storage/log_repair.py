@@ -132,6 +132,21 @@ class LogRepair:
                 if log.damage.is_suspect(segment) or any(damaged.reason == UNREADABLE for damaged in segment.damage):
                     await self._check(_Job(log, self._compactor, segment), reserve_bytes)
 
+    async def add_checksums(self, reserve_bytes: int) -> AsyncIterator[int]:
+        """Rebuild the indexes of the segments that release 0.1.0 has left without checksums, and yield their sizes."""
+        log = self._log
+        for segment in [segment for segment in log.segments[:-1] if segment.crc_sum is None]:
+            async with self._compactor.lock:
+                job = _Job(log, self._compactor, segment)
+                if not job.is_valid() or segment in log.damage:
+                    continue
+                try:
+                    await self._check(job, reserve_bytes)
+                finally:
+                    if segment.damage:
+                        log.damage.on_change.run()
+            yield segment.size
+
     async def _check(self, job: "_Job", reserve_bytes: int) -> None:
         log, segment = self._log, job.segment
         if not segment.has_side_files:

@@ -49,7 +49,9 @@ class PartitionLog:
         self.notes = recovered.notes
         """What was repaired when the log was opened, such as a truncated torn tail."""
         self.unverified_offsets = recovered.unverified_offsets
-        """As in `RecoveredLog`."""
+        """As in `RecoveredLog`, until they are compared with another replica."""
+        self.contested_offsets = range(0)
+        """Another replica has different batches there."""
         self.local_start_offset = recovered.state.local_start_offset
         self.log_end_offset = recovered.state.log_end_offset
         recovered.state.publish_offsets_to(self)

@@ -106,7 +106,7 @@ class NodeSurvey:
             backup=await self._backup(),
             degradations=broker.lease.health.degradations if broker.lease.holds else (),
             repair=RepairFacts(
-                broker.repairs.count_damaged_replicas() + len(broker.scrub.position.contested),
+                broker.repairs.count_damaged_replicas() + len(list(broker.scrub.reports())),
                 broker.repairs.repaired_segments,
                 broker.scrub.read_bytes,
                 broker.scrub.position.completed_ms,

@@ -6,9 +6,10 @@ none has the same. Each node judges only its own batches.
 
 A log with a contested batch is copied again only if two other replicas agree. Even then its contested batches stay as
 a stray log, because one of the two may have copied the wrong ones from the other. Without such a majority, all copies
-stay as they are until an operator has chosen.
+stay as they are until an operator has chosen. No reader gets a contested batch, and no follower does.
 """
 
+import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -20,6 +21,11 @@ from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import BatchHeader
+
+READER_WAIT_S = 1.0
+"""A read waits this long for another replica's CRCs."""
+SILENT_S = 10.0
+"""Afterwards no read asks that node for this long. Otherwise a frozen node would delay every one of them."""
 
 
 class ComparisonResult(NamedTuple):
@@ -38,18 +44,21 @@ class ReplicaComparison:
         self._replicas = replicas
         self._copies = copies
         self._metadata = metadata
+        self._silent_until_s: dict[int, float] = {}
 
     def has_other_replicas(self, partition: Partition) -> bool:
         """Return whether there is a log to compare with."""
         return bool(self._copies.other_replicas(partition))
 
-    async def compare(self, partition: Partition, headers: Sequence[BatchHeader]) -> ComparisonResult:
+    async def compare(
+        self, partition: Partition, headers: Sequence[BatchHeader], *, has_reader: bool = False
+    ) -> ComparisonResult:
         """Ask the other replicas in turn about the batches that none has confirmed yet."""
-        own = crcs_of(headers)
+        own, request = crcs_of(headers), self._request_crcs_for_reader if has_reader else self._request_crcs
         answers = list[BatchCrcs | None]()
         for node_id in self._copies.other_replicas(partition):
             if own:
-                answers.append(await self._request_crcs(node_id, partition, range(min(own)[0], max(own)[0] + 1)))
+                answers.append(await request(node_id, partition, range(min(own)[0], max(own)[0] + 1)))
                 own = {place: crc for place, crc in own.items() if (answers[-1] or {}).get(place) != crc}
         base_offsets = set(find_contested(own, [crcs for crcs in answers if crcs]))
         contested = [header for header in headers if header.base_offset in base_offsets]
@@ -77,7 +86,7 @@ class ReplicaComparison:
         if others:
             return (
                 f"node {_listed(list(others))} has other records there, and no third replica decides. Compare the "
-                "copies with `ottla kafka-dump-log`, and remove the wrong one with `ottla topics reassign`"
+                "copies with `ottla kafka-dump-log`, and keep only the right one with `ottla topics reassign`"
             )
         silent = [other for other, crcs in {node_id: own, **answers}.items() if crcs is None]
         return f"another replica had other records there, and node {_listed(silent)} is silent" if silent else None
@@ -89,6 +98,17 @@ class ReplicaComparison:
         elif isinstance(role, FollowerState) and role.leader_id in majority:
             await self._copies.keep_copy(Source(self._copies.node_id), partition, contested)
             await self._copies.copy_again(partition, "two other replicas have other records")
+
+    async def _request_crcs_for_reader(self, node_id: int, partition: Partition, offsets: range) -> BatchCrcs | None:
+        loop = asyncio.get_running_loop()
+        if loop.time() < self._silent_until_s.get(node_id, 0):
+            return None
+        try:
+            async with asyncio.timeout(READER_WAIT_S):
+                return await self._request_crcs(node_id, partition, offsets)
+        except TimeoutError:
+            self._silent_until_s[node_id] = loop.time() + SILENT_S
+            return None
 
     async def _request_crcs(self, node_id: int, partition: Partition, offsets: range) -> BatchCrcs | None:
         """Return the CRCs that a replica has within these offsets; None if it cannot say so now."""

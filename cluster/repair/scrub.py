@@ -3,13 +3,13 @@ records. It also compares the batches with those of the other replicas. The file
 a restart.
 
 Batches that a start could not verify with saved checksums do not wait for a scrub: they are compared as soon as another
-replica answers.
+replica answers, and a read that gets there first compares its own batches.
 """
 
 import asyncio
 import logging
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, suppress
 from functools import partial
 from uuid import UUID
 
@@ -20,6 +20,7 @@ from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogg
 from ottla.cluster.repair.repairs import DamageReport
 from ottla.cluster.repair.replica_comparison import ReplicaComparison
 from ottla.cluster.repair.replica_copies import READ_BYTES
+from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
@@ -59,9 +60,9 @@ class ScrubPosition(msgspec.Struct, frozen=True):
     skipped_logs: int = 0
     """The logs that could not be compared, or not be read to their end for another reason than damage."""
     contested: dict[LogKey, tuple[int, int]] = {}
-    """The start and end offsets at which logs differ from other replicas. They outlast the scrub that found them."""
+    """The start and end of the logs' `contested_offsets`, for the next start."""
     unverified: dict[LogKey, tuple[int, int]] = {}
-    """The start and end offsets that a start could not verify, until they are compared."""
+    """Likewise for their `unverified_offsets`."""
 
 
 class Scrub:
@@ -94,6 +95,10 @@ class Scrub:
         self._starts = 0
         self._busy_since_ms = 0
         self.position = self._load() or ScrubPosition(clock.wall_ms())
+        for key, opened in directory.logs.items():
+            opened.contested_offsets = range(*self.position.contested.get(key, (0, 0)))
+            saved = range(*self.position.unverified.get(key, (0, 0)))
+            opened.unverified_offsets = _covering(opened.unverified_offsets, saved)
         self.read_bytes = 0
         """The bytes that scrubs have read since the node has started."""
         self.remaining_bytes = 0
@@ -123,9 +128,13 @@ class Scrub:
 
     def reports(self) -> Iterator[DamageReport]:
         """Yield the contested batches."""
-        for key, offsets in self.position.contested.items():
+        for key in self._contested():
             if (partition := self._partition(key)) is not None:
-                yield DamageReport(partition, range(*offsets), False, self._obstacles.get(key, ""))
+                yield DamageReport(partition, partition.log.contested_offsets, False, self._obstacles.get(key, ""))
+
+    async def compare_for_read(self, partition: Partition, headers: Sequence[BatchHeader]) -> None:
+        """Compare the unverified batches of a read, which waits meanwhile. If no replica answers, it gets them."""
+        await self._compare(partition, headers, has_reader=True)
 
     async def run_scrubs(self) -> None:
         """Scrub at the configured interval and on request, and resolve contested batches, until cancelled."""
@@ -138,67 +147,79 @@ class Scrub:
     def _partition(self, key: LogKey) -> Partition | None:
         return self._replicas.partitions.get(TopicIdPartition(UUID(key.topic_id), key.partition))
 
+    def _contested(self) -> dict[LogKey, tuple[int, int]]:
+        return _bounds({key: opened.contested_offsets for key, opened in self._directory.logs.items()})
+
+    def _unverified(self) -> dict[LogKey, tuple[int, int]]:
+        return _bounds({key: opened.unverified_offsets for key, opened in self._directory.logs.items()})
+
     async def _compare_unverified(self) -> None:
-        unverified = dict(self.position.unverified)
-        for key, opened in self._directory.logs.items():
-            if opened.unverified_offsets:
-                unverified[key] = _covering(unverified.get(key), opened.unverified_offsets)
-        self.position, pause_s = replace(self.position, unverified=unverified), 0.0
-        if unverified:
+        if self._unverified():
             # The next checkpoint has checksums of these batches, whether they are right or not.
             await self._save()
         await self._unfenced.wait()
-        while self.position.unverified:
+        pause_s = 0.0
+        while self._unverified():
             await asyncio.sleep(pause_s)
-            unverified = {
-                key: (remaining.start, remaining.stop)
-                for key, offsets in self.position.unverified.items()
-                if (remaining := await self._compare_log(key, range(*offsets)))
-            }
-            self.position, pause_s = replace(self.position, unverified=unverified), min(pause_s + RETRY_S, IDLE_S)
+            partitions = list(filter(None, map(self._partition, self._unverified())))
+            compacted = [partition for partition in partitions if partition.log.config.compacts]
+            # Batches that compaction has changed cannot be compared, so these logs come first.
+            with ExitStack() as pauses:
+                for partition in compacted:
+                    pauses.enter_context(partition.pause_compaction())
+                await self._compare_logs(compacted)
+            await self._compare_logs([partition for partition in partitions if not partition.log.config.compacts])
+            pause_s = min(pause_s + RETRY_S, IDLE_S)
             await self._save()
 
-    async def _compare_log(self, key: LogKey, offsets: range) -> range:
-        """Compare these batches with the other replicas, and return the offsets that must be tried again."""
-        if (partition := self._partition(key)) is None:
-            return offsets if key in self._directory.logs else range(0)
-        opened = partition.log
-        while self._comparison.has_other_replicas(partition):
-            offsets = range(max(offsets.start, opened.local_start_offset), min(offsets.stop, opened.log_end_offset))
-            if not offsets:
-                break
+    async def _compare_logs(self, partitions: list[Partition]) -> None:
+        for partition in partitions:
             try:
-                read = partial(opened.read, offsets.start, READ_BYTES, end_offset=opened.log_end_offset)
-                batches = await read_without_blocking(read)
+                async for read_bytes in partition.log.repair.add_checksums(RESERVE_BYTES):
+                    await asyncio.sleep(self._allowed_s(read_bytes))
+                await self._compare_log(partition)
             except OttlaError as error:
-                self._lines.write(logging.WARNING, "a log is compared later", folder=opened.folder, error=str(error))
-                return offsets
+                self._lines.write(
+                    logging.WARNING, "a log is compared later", partition=partition.name, error=str(error)
+                )
+
+    async def _compare_log(self, partition: Partition) -> None:
+        """Compare the unverified batches, as far as the other replicas answer. Raises the errors of a read."""
+        opened = partition.log
+        offset, end_offset = opened.unverified_offsets.start, opened.unverified_offsets.stop
+        while self._comparison.has_other_replicas(partition):
+            if (offset := max(offset, opened.local_start_offset)) >= min(end_offset, opened.log_end_offset):
+                break
+            opened.unverified_offsets = range(offset, end_offset)
+            read = partial(opened.read, offset, READ_BYTES, end_offset=opened.log_end_offset)
+            batches = await read_without_blocking(read)
             headers = [header for _, header in iter_headers(batches)]
-            is_complete = await self._compare(key, headers)
+            is_complete = await self._compare(partition, headers)
             await asyncio.sleep(self._allowed_s(len(batches)))
             if not is_complete:
-                return offsets
-            offsets = range(headers[-1].next_offset if headers else offsets.stop, offsets.stop)
-        return range(0)
+                return
+            offset = headers[-1].next_offset if headers else end_offset
+        opened.unverified_offsets = range(0)
 
     async def _resolve_contested(self) -> None:
-        while self.position.contested or await self._has_contested.wait():
+        while self._contested() or await self._has_contested.wait():
             self._has_contested.clear()
-            for key, offsets in self.position.contested.items():
-                if (partition := self._partition(key)) is None:
-                    # A restarted node has its logs before it has its partitions.
-                    obstacle = "" if key in self._directory.logs else None
-                else:
-                    obstacle = await self._comparison.resolve(partition, range(*offsets))
-                if obstacle is not None:
-                    self._obstacles[key] = obstacle
-                elif self.position.contested[key] == offsets:
-                    self._obstacles.pop(key, None)
-                    remaining = dict(self.position.contested)
-                    del remaining[key]
-                    self.position = replace(self.position, contested=remaining)
+            # A restarted node has its logs before it has its partitions.
+            self._obstacles = {
+                key: obstacle
+                for key in self._contested()
+                if (partition := self._partition(key)) and (obstacle := await self._resolve(partition))
+            }
             await self._save()
             await asyncio.sleep(RESOLVE_EVERY_S)
+
+    async def _resolve(self, partition: Partition) -> str | None:
+        offsets = partition.log.contested_offsets
+        obstacle = await self._comparison.resolve(partition, offsets)
+        if obstacle is None and partition.log.contested_offsets == offsets:
+            partition.log.contested_offsets = range(0)
+            partition.wake_readers()
+        return obstacle
 
     async def _scrub_when_due(self) -> None:
         while True:
@@ -243,7 +264,7 @@ class Scrub:
                 self.position = replace(self.position, skipped_logs=skipped_before + 1)
 
         async def on_part(read_bytes: int, headers: list[BatchHeader]) -> None:
-            if not await self._compare(key, headers):
+            if (partition := self._partition(key)) is None or not await self._compare(partition, headers):
                 skip("it is read but not compared, because another replica is silent")
             await self._pace(read_bytes)
 
@@ -265,15 +286,12 @@ class Scrub:
             if self._clock.now_ms() - self._saved_ms >= SAVE_EVERY_MS:
                 await self._save()
 
-    async def _compare(self, key: LogKey, headers: list[BatchHeader]) -> bool:
+    async def _compare(self, partition: Partition, headers: Sequence[BatchHeader], *, has_reader: bool = False) -> bool:
         """Note the contested batches among these, and return whether the comparison is complete."""
-        if (partition := self._partition(key)) is None:
-            return False
-        offsets, is_complete = await self._comparison.compare(partition, headers)
+        offsets, is_complete = await self._comparison.compare(partition, headers, has_reader=has_reader)
         if offsets:
             self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
-            contested = self.position.contested
-            self.position = replace(self.position, contested=contested | {key: _covering(contested.get(key), offsets)})
+            partition.log.contested_offsets = _covering(partition.log.contested_offsets, offsets)
             self._has_contested.set()
         return is_complete
 
@@ -289,7 +307,12 @@ class Scrub:
 
     async def _save(self) -> None:
         async with self._save_lock:
-            position, self._saved_ms = self.position, self._clock.now_ms()
+            self._saved_ms = self._clock.now_ms()
+            position = self.position = replace(
+                self.position,
+                contested=self._of_unopened_logs(self.position.contested) | self._contested(),
+                unverified=self._of_unopened_logs(self.position.unverified) | self._unverified(),
+            )
             if position != self._saved:
                 try:
                     await checkpoint.write(self._directory.disk, FILE, msgspec.msgpack.encode(position), VERSION)
@@ -297,7 +320,15 @@ class Scrub:
                 except OSError as error:
                     self._lines.write(logging.WARNING, "the scrub's position is not saved", error=str(error))
 
+    def _of_unopened_logs(self, saved: dict[LogKey, tuple[int, int]]) -> dict[LogKey, tuple[int, int]]:
+        """Return what the next start needs to know about the logs that this one may have failed to open."""
+        directory = self._directory
+        return {key: offsets for key, offsets in saved.items() if directory.failed and key not in directory.logs}
 
-def _covering(known: tuple[int, int] | None, offsets: range) -> tuple[int, int]:
-    start, end = known or (offsets.start, offsets.stop)
-    return min(start, offsets.start), max(end, offsets.stop)
+
+def _bounds(offsets_by_log: dict[LogKey, range]) -> dict[LogKey, tuple[int, int]]:
+    return {key: (offsets.start, offsets.stop) for key, offsets in offsets_by_log.items() if offsets}
+
+
+def _covering(first: range, second: range) -> range:
+    return range(min(first.start, second.start), max(first.stop, second.stop)) if first and second else first or second

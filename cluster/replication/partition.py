@@ -4,8 +4,9 @@ Check and append are one step: there is no `await` between reading the state and
 """
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple
 from uuid import UUID
 
@@ -21,11 +22,11 @@ from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS, TRANSACTIONS_TOPIC
 from ottla.records import stream
-from ottla.records.batch import batch_without_records
+from ottla.records.batch import BatchHeader, batch_without_records, iter_headers
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import DiskReads
-from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
+from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, SegmentDamagedError, TooManyFilesError
 from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
@@ -38,6 +39,10 @@ class TopicIdPartition(NamedTuple):
 
     topic_id: UUID
     partition: int
+
+
+CompareBatches = Callable[["Partition", Sequence[BatchHeader]], Awaitable[None]]
+"""Compares batches with the other replicas, and adds any difference to the log's `contested_offsets`."""
 
 
 class Partition:
@@ -76,6 +81,7 @@ class Partition:
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
         self.remote = NO_REMOTE_LOG
         """The part of the log that is in an object store, as in the newest metadata."""
+        self.compare_batches: CompareBatches
         self._node_id = node_id
         self._compaction_pauses = 0
         self._guard = guard if guard is not None else DiskGuard(log.disk)
@@ -290,8 +296,13 @@ class Partition:
 
     @property
     def is_compaction_paused(self) -> bool:
-        """Whether `pause_compaction` is in effect."""
-        return self._compaction_pauses > 0
+        """Whether `pause_compaction` is in effect, or contested records could remove the right ones."""
+        return self._compaction_pauses > 0 or bool(self.log.contested_offsets)
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether some records cannot be read until the log is repaired or copied again."""
+        return self.log.is_damaged or bool(self.log.contested_offsets)
 
     def advance_local_start(self, offset: int) -> None:
         """Delete the committed records before `offset` from the log; durable with its next checkpoint."""
@@ -450,12 +461,37 @@ class Partition:
 
         With `min_one_batch`, the first batch may exceed `max_bytes`. Raises the log's errors.
         """
+        log = self.log
         try:
-            batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch, reads=reads)
+            batches = log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch, reads=reads)
         except LogOfflineError as error:
             self._failed(error)
             raise
+        if offset < log.unverified_offsets.stop or offset < log.contested_offsets.stop:
+            batches = self._uncontested(batches, reads)
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
+
+    def _uncontested(self, batches: memoryview, reads: DiskReads) -> memoryview:
+        """Return the batches before the first contested one. Unverified ones are compared first.
+
+        Raises SegmentDamagedError if the first batch is contested, NotCachedError.
+        """
+        unverified, contested = list[BatchHeader](), self.log.contested_offsets
+        for position, header in iter_headers(batches):
+            if header.last_offset in contested:
+                if not position:
+                    raise SegmentDamagedError(
+                        f"the replicas of {self.name} have different records at the offsets {contested.start} to "
+                        f"{contested.stop - 1}: see `ottla cluster check`"
+                    )
+                batches = batches[:position]
+                break
+            if header.last_offset in self.log.unverified_offsets:
+                unverified.append(header)
+        if unverified:
+            key = self, unverified[0].base_offset, unverified[-1].next_offset
+            reads.require_finished(key, partial(self.compare_batches, self, unverified))
+        return batches
 
     def flushed(self) -> None:
         """Update the high watermark after the log's durable end has moved."""

@@ -1,44 +1,80 @@
-"""A start and a scrub find the batches of another log that a replica's own files cannot expose."""
+"""A start, a read and a scrub find the batches of another log that a replica's own files cannot expose."""
 
 import asyncio
 from collections.abc import Collection
+from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.client.admin import Admin
 from ottla.client.repair import find_damage, scrub_cluster
 from ottla.cluster.repair.copy_rules import crcs_of
+from ottla.cluster.repair.replica_comparison import READER_WAIT_S
+from ottla.cluster.repair.replica_copies import ReplicaCopies
+from ottla.cluster.repair.scrub import Scrub
+from ottla.cluster.services.offsets import OffsetQuery
+from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
 from ottla.records.batch import CRC_AT, DELETE_HORIZON_BIT, iter_headers, parse_header
 from ottla.records.record import BatchBuilder
-from tests.simulation.brokers import connect_clients
+from ottla.storage import log_checkpoint
+from ottla.storage.errors import SegmentDamagedError
+from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.test_damaged_logs import NODES, RECORDS, broker_of, until_equal
-from tests.storage.batches import batch, values_of
+from tests.storage.batches import batch, state_of, values_of
 
 pytestmark = pytest.mark.virtual_time
 
 
-async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int, absent: Collection[int] = ()) -> None:
-    """Replace the batch at offset 10, which no checkpoint covers yet, with a valid one of the same size."""
-    await cluster.fill(range(30))
-    for node in cluster.nodes:
-        await node.kill()
+def misdirect(cluster: ReplicatedTopic, node_id: int) -> None:
+    """Replace the batch at offset 10 with a valid one of the same size."""
     builder = BatchBuilder()
     for value in b"xx", b"yy":
         builder.append(cluster.wall_ms(), b"k", value)
     disk, path = cluster.node(node_id).disk, cluster.segment_paths(node_id)[0]
     position = next(position for position, header in iter_headers(disk.files()[path]) if header.base_offset == 10)
     disk.patch(path, position + CRC_AT, bytes(builder.build())[CRC_AT:])
+
+
+async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int, absent: Collection[int] = ()) -> None:
+    """No checkpoint covers the replaced batch yet."""
+    await cluster.fill(range(30))
+    for node in cluster.nodes:
+        await node.kill()
+    misdirect(cluster, node_id)
     for node in cluster.nodes:
         if node.node_id not in absent:
             node.start()
     await until(lambda: len(cluster.brokers()) == len(cluster.nodes) - len(absent), LIMIT_S, "the start")
 
 
+@pytest.fixture
+def only_reads_compare(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The comparison after a start never gets to the log, as if many others came first."""
+    monkeypatch.setattr(Scrub, "_compare_logs", AsyncMock())
+
+
+async def lead_with(cluster: ReplicatedTopic, *replicas: int) -> None:
+    await cluster.until_in_sync()
+    await cluster.change_assignment(*replicas)
+    await cluster.change(ElectLeaders(partitions=((TOPIC, 0),)))
+    await until(lambda: cluster.replica_on(replicas[0]).role.leader_epoch == cluster.registration.leader_epoch, 1, "it")
+    assert cluster.registration.leader == replicas[0]
+
+
 def contested_logs(cluster: ReplicatedTopic) -> int:
-    return sum(len(broker.scrub.position.contested) for broker in cluster.brokers())
+    return sum(len(list(broker.scrub.reports())) for broker in cluster.brokers())
+
+
+async def until_copied(cluster: ReplicatedTopic) -> None:
+    def has_new_log() -> bool:
+        return not contested_logs(cluster) and all(broker.replicas.partitions for broker in cluster.brokers())
+
+    await until(has_new_log, LIMIT_S, "the copy")
+    await until_equal(cluster)
 
 
 async def problems_after_a_scrub(cluster: ReplicatedTopic, wait_s: float = LIMIT_S) -> list[str]:
@@ -52,13 +88,98 @@ async def test_a_replica_that_two_others_contradict_is_copied_again_after_its_st
     async with replicated_topic(NODES) as cluster:
         await misdirect_during_a_crash(cluster, wrong)
         await until(lambda: contested_logs(cluster) == 1, 5, "the comparison")
-        await until(lambda: not contested_logs(cluster), LIMIT_S, "the copy")
-        await until_equal(cluster)
+        await until_copied(cluster)
         assert await problems_after_a_scrub(cluster) == []
         (stray,) = await broker_of(cluster, wrong).replicas.stray_logs.all()
         assert (stray.start_offset, stray.end_offset) == (10, 12)
         await cluster.move_to(wrong, 3 - wrong, 3)
         assert await cluster.read() == RECORDS
+
+
+@pytest.mark.usefixtures("only_reads_compare")
+async def test_a_read_compares_its_batches_and_gets_the_right_ones_from_the_next_leader() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await misdirect_during_a_crash(cluster, 1)
+        await lead_with(cluster, *NODES)
+        assert await cluster.read() == RECORDS
+
+
+async def test_only_the_contested_batches_are_withheld_also_after_a_restart() -> None:
+    async with replicated_topic((1, 2)) as cluster:
+        await misdirect_during_a_crash(cluster, 1)
+        await until(lambda: contested_logs(cluster) == 2, LIMIT_S, "the comparison")
+        await cluster.restart_all()
+        await cluster.offset_of(OffsetQuery.LATEST)
+        assert (await cluster.fetch_once(0)).next_offset == 10
+        with pytest.raises(SegmentDamagedError, match="different records at the offsets 10 to 11"):
+            await cluster.fetch_once(11)
+        assert (await cluster.fetch_once(12)).next_offset == 30
+        assert cluster.replica().is_compaction_paused
+
+
+async def test_a_new_follower_gets_no_contested_batch_and_so_casts_no_vote() -> None:
+    async with replicated_topic((1, 2)) as cluster:
+        await misdirect_during_a_crash(cluster, 1)
+        await lead_with(cluster, 1, 2)
+        await cluster.change_assignment(*NODES)
+        await asyncio.sleep(30)
+        assert (cluster.replica_on(3).log.log_end_offset, contested_logs(cluster)) == (10, 2)
+        await cluster.move_to(2)
+        await cluster.move_to(3, 2)
+        assert await cluster.read() == RECORDS
+
+
+@pytest.mark.usefixtures("only_reads_compare")
+async def test_a_silent_replica_delays_only_one_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def never_answer(*_: object) -> None:
+        await asyncio.Event().wait()
+
+    async with replicated_topic((1, 2)) as cluster:
+        await cluster.fill(range(30))
+        for node in cluster.nodes:
+            await node.kill()
+            node.start()
+        await lead_with(cluster, 1, 2)
+        monkeypatch.setattr(ReplicaCopies, "handle_rpc", never_answer)
+        began_s = asyncio.get_running_loop().time()
+        for offset in range(0, 30, 2):
+            assert (await cluster.fetch_once(offset)).next_offset == 30
+        assert asyncio.get_running_loop().time() - began_s == pytest.approx(READER_WAIT_S, abs=0.1)
+
+
+@pytest.mark.usefixtures("only_reads_compare")
+async def test_a_scrub_finds_a_batch_that_nothing_else_has_compared() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await misdirect_during_a_crash(cluster, 3)
+        await lead_with(cluster, *NODES)
+        assert await broker_of(cluster, 3).replicas.stray_logs.all() == []
+        assert await problems_after_a_scrub(cluster) == []
+        await until_equal(cluster)
+        (stray,) = await broker_of(cluster, 3).replicas.stray_logs.all()
+        assert (stray.start_offset, stray.end_offset) == (10, 12)
+
+
+async def test_segments_of_the_first_release_get_checksums() -> None:
+    async with replicated_topic((1,), {"min.insync.replicas": "1"}) as cluster:
+        await cluster.fill(range(30))
+        state_of(cluster.replica().log).roll(cluster.wall_ms())
+        await cluster.node(1).leave()
+        # Release 0.1.0 writes neither.
+        disk, folder = cluster.node(1).disk, f"{TOPIC}-0"
+        await disk.remove(cluster.segment_paths(1)[0].replace(".log", ".crcindex"))
+        saved = log_checkpoint.load(disk, folder)
+        assert saved is not None
+        await log_checkpoint.save(disk, folder, replace(saved, crc_sums={}, fingerprints={}))
+        cluster.node(1).start()
+        await cluster.until_in_sync()
+        await until(lambda: not cluster.replica().log.unverified_offsets, LIMIT_S, "the comparison")
+        await cluster.node(1).kill()
+        misdirect(cluster, 1)
+        cluster.node(1).start()
+        await cluster.until_in_sync()
+        await cluster.offset_of(OffsetQuery.LATEST)
+        with pytest.raises(SegmentDamagedError):
+            await cluster.fetch_once(10)
 
 
 async def test_the_comparison_waits_for_a_replica_that_is_down_also_across_a_restart() -> None:
@@ -116,8 +237,7 @@ async def test_a_replica_waits_for_a_third_one_that_is_down() -> None:
         await cluster.until_in_sync(1, 2)
         assert sum("no third replica" in problem for problem in await problems_after_a_scrub(cluster, 10)) == 2
         cluster.node(3).start()
-        await until(lambda: not contested_logs(cluster), LIMIT_S, "a vote")
-        await until_equal(cluster)
+        await until_copied(cluster)
         assert await cluster.read() == RECORDS
 
 
