@@ -18,6 +18,7 @@ from ottla.wire.errors import WireError
 from ottla.wire.schema import Field, KafkaMessage
 
 _PREFIX = struct.Struct(">h")
+_NO_TOPIC_ID = bytes(16)
 OFFSET_KINDS = (0, 1)
 
 
@@ -48,6 +49,8 @@ class OffsetCommitValue(KafkaMessage):
 
     VERSION: ClassVar[int] = 4
     """Release 0.1.0 reads this version, too, and skips its tagged fields."""
+    EXPIRING_VERSION: ClassVar[int] = 1
+    """The only version with an expiry time. Clients that request one do not use leader epochs."""
     FLEXIBLE: ClassVar[int] = 4
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("offset", "int64", 0, 4),
@@ -55,9 +58,9 @@ class OffsetCommitValue(KafkaMessage):
         Field("metadata", "string", 0, 4),
         Field("commit_timestamp", "int64", 0, 4),
         Field("expire_timestamp", "int64", 1, 1),
+        # Kafka and release 0.1.0 end version 1 before this field, and ignore it.
+        Field("topic_id", "uuid", 1, 1, nullable_since=1),
         Field("topic_id", "uuid", 4, 4, nullable_since=4, tag=0),
-        # Kafka has no version with both an expiry time and a topic id. Its tools skip this tag.
-        Field("expire_timestamp", "int64", 4, 4, tag=100),
     )
 
 
@@ -103,7 +106,10 @@ def encode_value(value: Value | None) -> bytes | None:
     """Encode a record's value."""
     if value is None:
         return None
-    return _PREFIX.pack(value.VERSION) + bytes(encode(value, value.VERSION, value.VERSION >= value.FLEXIBLE))
+    version = value.VERSION
+    if isinstance(value, OffsetCommitValue) and value.expire_timestamp >= 0:
+        version = value.EXPIRING_VERSION
+    return _PREFIX.pack(version) + bytes(encode(value, version, version >= value.FLEXIBLE))
 
 
 def decode_record(key: bytes, value: bytes | None) -> GroupRecord | None:
@@ -133,4 +139,6 @@ def _decode_value(kind: type[ValueT], value: bytes | None) -> ValueT | None:
     (version,) = _PREFIX.unpack_from(value)
     if not 0 <= version <= max(field.until for field in kind.FIELDS):
         raise unknown_format("a record of __consumer_offsets", f"{kind.__name__} version {version}")
+    if kind is OffsetCommitValue and version == OffsetCommitValue.EXPIRING_VERSION:
+        value += _NO_TOPIC_ID
     return decode(kind, version, version >= kind.FLEXIBLE, memoryview(value)[_PREFIX.size :])

@@ -1,12 +1,17 @@
 """The last of a thousand commits of an offset wins, in any format."""
 
+import struct
+from uuid import UUID
+
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from ottla.cluster.groups.offset_loader import OffsetLoader, is_offset_key
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.groups.records.classic import GroupMetadataKey
 from ottla.cluster.groups.records.group_record import (
+    GroupRecord,
     OffsetCommitKey,
     OffsetCommitValue,
     decode_record,
@@ -59,3 +64,13 @@ def test_the_last_commit_of_an_offset_counts() -> None:
 def test_a_group_key_is_not_an_offset_key() -> None:
     assert is_offset_key(encode_key(OffsetCommitKey(group="g")))
     assert not is_offset_key(encode_key(GroupMetadataKey(group="g")))
+
+
+def test_an_expiry_time_is_stored_in_the_version_that_kafka_and_release_0_1_0_read() -> None:
+    key, topic_id = OffsetCommitKey(group="g", topic="t"), UUID(int=9)
+    value = OffsetCommitValue(offset=7, metadata="m", commit_timestamp=3, expire_timestamp=5)
+    version_1 = struct.pack(">hqh1sqq", 1, 7, 1, b"m", 3, 5)
+    assert decode_record(encode_key(key), version_1) == GroupRecord(key, value)
+    stored = replace(value, topic_id=topic_id)
+    assert encode_value(stored) == version_1 + topic_id.bytes
+    assert decode_record(encode_key(key), encode_value(stored)) == GroupRecord(key, stored)
