@@ -16,7 +16,7 @@ from itertools import count
 from pathlib import Path
 from typing import TypeVar
 
-from ottla.common.concurrency import run_uncancelled
+from ottla.common.concurrency import run_uncancelled, wait_for_futures
 from ottla.common.fsync import sync_file
 from ottla.records.buffer import Buffer
 from ottla.storage.background import BackgroundThread
@@ -401,7 +401,7 @@ class RealDisk:
         job = partial(remove_path, Path(self._full(path)), cancelled)
         removal = asyncio.get_running_loop().run_in_executor(self._threads, job)
         try:
-            await asyncio.wait([removal])
+            await wait_for_futures([removal])
         finally:
             cancelled.set()
             await run_uncancelled(removal)

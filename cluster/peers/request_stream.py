@@ -18,7 +18,7 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
 )
-from ottla.common.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends, wait_for_futures
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 
@@ -162,7 +162,7 @@ class RequestStream:
         """End the stream. Waiting callers get a PeerGoneError, and no calls are allowed after this."""
         if self._task is not None:
             self._task.cancel()
-            await asyncio.wait((self._task,))
+            await wait_for_futures((self._task,))
 
 
 async def serve(service: PeerService, stream: PeerStream) -> None:
@@ -186,7 +186,7 @@ async def serve(service: PeerService, stream: PeerStream) -> None:
                 held_bytes += len(request.data)
                 task.add_done_callback(answered)
             while len(answering) >= MAX_IN_FLIGHT or held_bytes >= MAX_IN_FLIGHT_BYTES:
-                await asyncio.wait(answering, return_when=asyncio.FIRST_COMPLETED)
+                await wait_for_futures(answering, until_first=True)
 
     try:
         await run_until_first_ends(outbox.send(stream), read())

@@ -31,6 +31,7 @@ from ottla.cluster.peers.network import (
 from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.cluster.settings.endpoints import Endpoint
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.node_log import get_logger
 
 if TYPE_CHECKING:
@@ -210,7 +211,7 @@ class TcpStreams:
             writer.transport.abort()
             task.cancel()
         if serving:
-            await asyncio.wait(serving)
+            await wait_for_futures(serving)
 
 
 def detect_unreachable_host(opened: socket.socket) -> None:

@@ -32,6 +32,7 @@ from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.slow_requests import SlowRequestLog
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.records.batch import parse_header
@@ -328,7 +329,7 @@ class ProduceService:
         if not waiting:
             return
         # One wait for all: a timeout and a shield for each would cost the hot path an iteration of the event loop.
-        await asyncio.wait(waiting, timeout=timeout_s)
+        await wait_for_futures(waiting, timeout_s=timeout_s)
         for result in results:
             if result.done is not None:
                 _set_outcome(result, timeout_s, traffic)

@@ -28,6 +28,7 @@ from ottla.app.subscriptions import HandlerSubscription, check_reachable, subscr
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.durations import Duration, seconds
 from ottla.common.stop_signals import on_stop_signal
 from ottla.payloads.decoding import Decoder
@@ -240,7 +241,7 @@ class App(Router):
 
         # A second signal ends the process, even if a handler hangs.
         with on_stop_signal(stop):
-            await asyncio.wait([beginning])
+            await wait_for_futures([beginning])
             if beginning.cancelled():
                 return
             serving = beginning.result()

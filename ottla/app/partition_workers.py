@@ -24,6 +24,7 @@ from ottla.app.route import Middleware, Route
 from ottla.app.subscriptions import HandlerSubscription, subscriptions_of
 from ottla.app.value_publisher import ValuePublisher
 from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.common.concurrency import wait_for_futures
 from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core.handler_health import HandlerHealth
@@ -257,7 +258,7 @@ class PartitionWorkers:
 
     async def _close(self, where: TopicPartition, owned: OwnedPartition) -> None:
         owned.task.cancel()
-        await asyncio.wait([owned.task])
+        await wait_for_futures([owned.task])
         for partitions in (self.owned, self._draining):
             if partitions.get(where) is owned:
                 del partitions[where]

@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 from ottla.app.call_limits import CallLimiter
 from ottla.app.handlers.cancellation import Cancellation, clear_cancellation
+from ottla.common.concurrency import wait_for_futures
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.dispatcher import Dispatcher
 
@@ -92,11 +93,11 @@ class RecordExecutor:
         for task in self._limited:
             task.cancel()
         if self._tasks:
-            _, late = await asyncio.wait(self._tasks, timeout=max_wait_s)
+            _, late = await wait_for_futures(self._tasks, timeout_s=max_wait_s)
             for task in late:
                 self._cancellation.cancel(task)
             if late:
-                await asyncio.wait(late, timeout=CANCEL_S)
+                await wait_for_futures(late, timeout_s=CANCEL_S)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         # A copy, so that context variables of a handler do not affect the next one.

@@ -10,6 +10,7 @@ from ottla.app.ports import ClusterPort
 from ottla.app.replies import CORRELATION, FAILURE, REPLY_PARTITION, REPLY_TOPIC
 from ottla.app.value_publisher import ValuePublisher
 from ottla.client.claim_checks.claim_check import has_claim_check
+from ottla.common.concurrency import wait_for_futures
 from ottla.payloads.decoding import Decoder
 from ottla.records.record import Record
 from ottla.retries import topic_names
@@ -68,7 +69,7 @@ class RequestReply:
         """Stop reading replies."""
         if self._reading is not None:
             self._reading.cancel()
-            await asyncio.wait([self._reading])
+            await wait_for_futures([self._reading])
 
     async def _open_reply_topic(self) -> None:
         await self._cluster.make_topic(self._topic, None)

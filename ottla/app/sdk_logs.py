@@ -16,6 +16,7 @@ from ottla.client.offsets import OffsetSpec, find_offsets
 from ottla.client.producer import CompressionName, Producer
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode
 from ottla.records.record import Record
 from ottla.retries.outage import Outage, is_outage
@@ -123,7 +124,7 @@ class SdkLogs:
         try:
             if self._task is not None:
                 self._task.cancel()
-                await asyncio.wait([self._task])
+                await wait_for_futures([self._task])
                 await self._consumer.stop()
                 await self.producer.stop()
             if self._compressing is not None:

@@ -19,6 +19,7 @@ from ottla.app.route import Middleware
 from ottla.app.subscriptions import HandlerSubscription
 from ottla.app.value_publisher import ValuePublisher
 from ottla.app.worker import GroupWorker
+from ottla.common.concurrency import wait_for_futures
 from ottla.payloads.encoding import Encoder
 from ottla.retries.outage import is_outage, through_outages
 
@@ -105,7 +106,7 @@ class AppRunner:
         # This task only waits for events, and is cancelled below.
         begun = asyncio.get_running_loop().create_task(self._begun())
         try:
-            await asyncio.wait((self._work, begun), return_when=asyncio.FIRST_COMPLETED)
+            await wait_for_futures((self._work, begun), until_first=True)
         except asyncio.CancelledError:
             await self.stop()
             raise
@@ -121,7 +122,7 @@ class AppRunner:
                 for work in self._beside
             ]
             workers = [tasks.create_task(worker.run()) for worker in self.workers]
-            await (asyncio.wait(workers) if workers else self._stopping.wait())
+            await (wait_for_futures(workers) if workers else self._stopping.wait())
             for task in beside:
                 task.cancel()
 
@@ -159,7 +160,7 @@ class AppRunner:
         """Wait until the event is set or the app fails; `stop` then raises the error."""
         # This task only waits for the event, and is cancelled below.
         waiting = asyncio.get_running_loop().create_task(stopped.wait())
-        await asyncio.wait((self._task, waiting), return_when=asyncio.FIRST_COMPLETED)
+        await wait_for_futures((self._task, waiting), until_first=True)
         waiting.cancel()
 
     async def stop(self) -> None:
@@ -170,7 +171,7 @@ class AppRunner:
                 worker.stop()
         # This task only waits for events, and is cancelled below.
         drained = asyncio.get_running_loop().create_task(self._drained())
-        await asyncio.wait((self._task, drained), return_when=asyncio.FIRST_COMPLETED)
+        await wait_for_futures((self._task, drained), until_first=True)
         drained.cancel()
         is_late = any(worker.partitions.is_late for worker in self.workers) or has_running_threads()
         if is_late and self._process is not None:
@@ -179,7 +180,7 @@ class AppRunner:
             await self._leave_lifespan()
             self._process.end()
         try:
-            await asyncio.wait([self._task])
+            await wait_for_futures([self._task])
             self._result()
         finally:
             try:

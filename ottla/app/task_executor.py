@@ -5,6 +5,7 @@ from abc import ABC, abstractmethod
 
 from ottla.app.handlers.cancellation import Cancellation
 from ottla.app.record_executor import CANCEL_S, outcome
+from ottla.common.concurrency import wait_for_futures
 
 
 class TaskExecutor(ABC):
@@ -36,10 +37,10 @@ class TaskExecutor(ABC):
         """Start no more calls, and cancel a handler that does not finish in time."""
         self.closed = True
         self.woken.set()
-        await asyncio.wait([self._task], timeout=max_wait_s if self.busy else 0)
+        await wait_for_futures([self._task], timeout_s=max_wait_s if self.busy else 0)
         if not self._task.done():
             self._cancellation.cancel(self._task)
-            await asyncio.wait([self._task], timeout=CANCEL_S)
+            await wait_for_futures([self._task], timeout_s=CANCEL_S)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         error = outcome(task, closed=self.closed)

@@ -148,11 +148,11 @@ async def _settle(producer: Any, pending: Any, json: bool) -> None:
 
 async def _await_delivery(producer: Any, delivery: Any) -> None:
     """Wait for a delivery. If it takes long, print the reason once."""
-    import asyncio
+    from ottla.common.concurrency import wait_for_futures
 
     if delivery.done():
         return
-    done, _ = await asyncio.wait([delivery.batch.done], timeout=MAX_WAIT_S)
+    done, _ = await wait_for_futures([delivery.batch.done], timeout_s=MAX_WAIT_S)
     if not done:
         echo(f"ottla: waiting for acknowledgement: {producer.trouble or 'no response yet'}", err=True)
 

@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from ottla.common.concurrency import wait_for_futures
+
 
 class Background:
     """A task group that runs from `start` to `stop`, in a task of its own.
@@ -46,7 +48,7 @@ class Background:
         self._stopping.set()
         if self._task is not None:
             self._task.cancel()
-            await asyncio.wait([self._task])
+            await wait_for_futures([self._task])
 
     async def _supervise(self, started: asyncio.Event) -> None:
         try:

@@ -21,6 +21,7 @@ from ottla.client.fetching.partition_reader import PartitionReader
 from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import CommitAs, GroupOffsets
 from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode
 
 CLOSE_MAX_WAIT_S = 5.0
@@ -198,7 +199,7 @@ class GroupSession:
         try:
             await self._call_listener("on_lost" if hasattr(self._listener, "on_lost") else "on_revoked", gone)
             if self._draining:
-                await asyncio.wait(self._draining.values())
+                await wait_for_futures(self._draining.values())
         finally:
             self._released(gone)
 

@@ -12,6 +12,8 @@ from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from typing import Any
 
+from ottla.common.concurrency import wait_for_futures
+
 if sys.platform == "win32":
     KILL = signal.SIGTERM
     """Windows cannot send signals: `os.kill` ends the process at once."""
@@ -66,7 +68,7 @@ class ChildProcess:
     async def stop(self, number: signal.Signals, grace_s: float | None = None) -> bool:
         """Send a signal, and SIGKILL after `grace_s`. Returns whether the process has ended before that."""
         self.send_signal(number)
-        ended, _ = await asyncio.wait([self.exit_code()], timeout=grace_s)
+        ended, _ = await wait_for_futures([self.exit_code()], timeout_s=grace_s)
         self.send_signal(KILL)
         return bool(ended)
 

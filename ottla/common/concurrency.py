@@ -10,6 +10,23 @@ from collections.abc import Awaitable, Coroutine, Iterable
 from typing import Any, TypeVar
 
 T = TypeVar("T")
+FutureT = TypeVar("FutureT", bound=asyncio.Future[Any])
+
+
+async def wait_for_futures(
+    futures: Iterable[FutureT], *, timeout_s: float | None = None, until_first: bool = False
+) -> tuple[set[FutureT], set[FutureT]]:
+    """Wait until all futures are done, or the first one, and return (done, pending), as `asyncio.wait` does.
+
+    In Python 3.14, a frame of `asyncio.wait` refers to the current task. A task that is cancelled there would be in a
+    cycle with its traceback, and hold all its records until the garbage collector runs.
+    """
+    return_when = asyncio.FIRST_COMPLETED if until_first else asyncio.ALL_COMPLETED
+    try:
+        return await asyncio.wait(futures, timeout=timeout_s, return_when=return_when)  # noqa: TID251
+    except asyncio.CancelledError as error:
+        error.__traceback__ = None
+        raise
 
 
 async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
@@ -21,12 +38,12 @@ async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
     # Not a TaskGroup, for the reason in this module's docstring. The `finally` block cancels and awaits every task.
     tasks = [loop.create_task(coroutine) for coroutine in work]
     try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        await wait_for_futures(tasks, until_first=True)
         ended = [task for task in tasks if task.done() and not task.cancelled()]
     finally:
         for task in tasks:
             task.cancel()
-        await asyncio.wait(tasks)
+        await wait_for_futures(tasks)
     for task in ended:
         task.result()
     for task in tasks:
@@ -45,7 +62,7 @@ async def run_uncancelled(work: asyncio.Future[T] | Coroutine[Any, Any, T], grac
     cancelled: asyncio.CancelledError | None = None
     while not future.done():
         try:
-            await asyncio.wait([future])
+            await wait_for_futures([future])
         except asyncio.CancelledError as error:
             cancelled = error
             if grace_s is not None:

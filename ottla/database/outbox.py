@@ -17,6 +17,7 @@ from sqlalchemy.orm import registry
 from ottla.client.records import checked_headers_size
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.durations import Duration
 from ottla.database import tables
 from ottla.database.database import Database
@@ -125,7 +126,7 @@ class Outbox:
             yield
         finally:
             task.cancel()
-            await asyncio.wait([task])
+            await wait_for_futures([task])
         if not task.cancelled():
             task.result()
 

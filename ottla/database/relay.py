@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from ottla.client.producer import Producer
 from ottla.client.security.client_config import BootstrapOrConfig
-from ottla.common.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends, wait_for_futures
 from ottla.database import lease
 from ottla.database.database import Database
 from ottla.database.outage import OUTAGE_ERRORS, repeat_until_cancelled
@@ -119,7 +119,7 @@ class Relay:
             await self._start_sends(producer, sending)
         except asyncio.CancelledError:
             if sending:
-                await asyncio.wait(sending.values(), timeout=GRACE_S)
+                await wait_for_futures(sending.values(), timeout_s=GRACE_S)
             raise
         finally:
             for task in sending.values():
@@ -142,7 +142,7 @@ class Relay:
                 sending[topic] = loop.create_task(self._send_rows(OutboxBatch(producer, closed), rows))
             pause_s = PAUSE_S if by_topic else min(1.5 * pause_s, PAUSE_MAX_S)
             if sending:
-                await asyncio.wait(sending.values(), timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
+                await wait_for_futures(sending.values(), timeout_s=pause_s, until_first=True)
             else:
                 await asyncio.sleep(pause_s)
 

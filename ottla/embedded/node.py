@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.node_log import JOURNAL
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
@@ -64,7 +65,7 @@ class EmbeddedNode:
         # This task only waits for the event, and is cancelled below.
         serving = asyncio.get_running_loop().create_task(self._node.serving.wait())
         try:
-            await asyncio.wait((living, serving), return_when=asyncio.FIRST_COMPLETED)
+            await wait_for_futures((living, serving), until_first=True)
         finally:
             serving.cancel()
         if living.done():
@@ -85,7 +86,7 @@ class EmbeddedNode:
         # Another task that waits here may clear `_task` first.
         ending = self._task
         assert ending is not None
-        await asyncio.wait((ending,))
+        await wait_for_futures((ending,))
         if not ending.cancelled():
             ending.exception()
         self._node = self._task = None

@@ -17,6 +17,7 @@ from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import wall_ms
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.errors import first_error
 from ottla.lab.disk import SimDisk
@@ -146,12 +147,12 @@ class SimNode:
     async def leave(self, safe_stop_timeout_s: float = 0) -> None:
         """Shut the node down in a controlled way. Kill it when that takes too long."""
         if safe_stop_timeout_s and self.broker is not None and self._network is not None:
-            await asyncio.wait([self._network.spawn(self.broker.stop_permission.wait(safe_stop_timeout_s))])
+            await wait_for_futures([self._network.spawn(self.broker.stop_permission.wait(safe_stop_timeout_s))])
         if self.broker is not None:
             assert self.life is not None
             self.life.stop()
         if self._task is not None:
-            await asyncio.wait([self._task], timeout=SHUTDOWN_TIMEOUT_S)
+            await wait_for_futures([self._task], timeout_s=SHUTDOWN_TIMEOUT_S)
         if self.alive:
             await self.kill()
 
@@ -174,7 +175,7 @@ class SimNode:
         self.broker = None
         if (task := self._task) is not None:
             task.cancel()
-            _, lingering = await asyncio.wait([task], timeout=KILL_TIMEOUT_S)
+            _, lingering = await wait_for_futures([task], timeout_s=KILL_TIMEOUT_S)
             # The end of another fault may have started the node again.
             if self._task is task:
                 self.outcome()

@@ -16,6 +16,7 @@ from ottla.cluster.console.site.errors import ApiErrorBody, ApiFailure
 from ottla.cluster.console.site.operations import OperationRunner
 from ottla.cluster.listeners.http.errors import DeadlineExceededError
 from ottla.cluster.security.caller import Caller
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -57,7 +58,7 @@ class LiveRoutes:
         tasks = {loop.create_task(self._evaluate(caller, path)) for path in set(request.path)}
         try:
             while tasks:
-                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                done, _ = await wait_for_futures(tasks, until_first=True)
                 for task in done:
                     update = task.result()
                     tasks.remove(task)

@@ -13,6 +13,7 @@ from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import CommittedPosition, join_share_positions
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.node_log import get_logger
 
 log = get_logger("console")
@@ -86,9 +87,9 @@ class StateSurvey:
         is_first = self._state is None or clock.wall_ms() - self._state.at_ms > usable_s * 1000
         serving = [task for node_id, task in tasks.items() if not brokers[node_id].fenced]
         if is_first and tasks:
-            await asyncio.wait(tasks.values(), timeout=WAIT_S)
+            await wait_for_futures(tasks.values(), timeout_s=WAIT_S)
         if serving:
-            await asyncio.wait(serving, timeout=FIRST_WAIT_S - WAIT_S if is_first else WAIT_S)
+            await wait_for_futures(serving, timeout_s=FIRST_WAIT_S - WAIT_S if is_first else WAIT_S)
         image = self.node.metadata.image
         known = {own_id, *image.brokers}
         oldest_s = clock.now_s() - usable_s

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 import grpc.aio
 
 from ottla.cluster.listeners.grpc.errors import abort
+from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
 
 CLOSE_TIMEOUT_S = 1.0
@@ -72,4 +73,4 @@ class OpenCalls:
         for task in ending:
             task.cancel()
         if ending:
-            await asyncio.wait(ending, timeout=CLOSE_TIMEOUT_S)
+            await wait_for_futures(ending, timeout_s=CLOSE_TIMEOUT_S)

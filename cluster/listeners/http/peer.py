@@ -11,6 +11,7 @@ from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.cluster.security.caller import Caller
+from ottla.common.concurrency import wait_for_futures
 
 READ_BYTES = 16 << 10
 BODY_S = 60.0
@@ -94,11 +95,11 @@ class HttpPeer:
         # No task group: it would wrap the errors of `work` in an ExceptionGroup. Both tasks are awaited below.
         tasks = working, _ = loop.create_task(work), loop.create_task(self._wait_for_disconnect())
         try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            await wait_for_futures(tasks, until_first=True)
         finally:
             for task in tasks:
                 task.cancel()
-            await asyncio.wait(tasks)
+            await wait_for_futures(tasks)
         if working.cancelled():
             raise HttpPeerError("the client has disconnected")
         return working.result()

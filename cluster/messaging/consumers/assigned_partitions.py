@@ -17,6 +17,7 @@ from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
+from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.retries.dead_letter_topic import SourcePartition
@@ -191,7 +192,7 @@ class AssignedPartitions:
         worker, task = self._workers[partition], self._worker_tasks[partition]
         committed = await worker.leave(max_wait_s)
         task.cancel()
-        await asyncio.wait((task,))
+        await wait_for_futures((task,))
         del self._workers[partition], self._worker_tasks[partition]
         self._refusals.pop(worker, None)
         self._records.close_partition(worker.source[1:], committed=committed)

@@ -16,6 +16,7 @@ from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.cluster.security.caller import Caller
+from ottla.common.concurrency import wait_for_futures
 
 LEAVE_MAX_WAIT_S = 1.0
 """How long a consumer without partitions waits for a slot to leave its group."""
@@ -66,7 +67,7 @@ class HostedConsumer:
             )
             leaving = tasks.create_task(self._leaving.wait())
             try:
-                await asyncio.wait((heartbeats, leaving), return_when=asyncio.FIRST_COMPLETED)
+                await wait_for_futures((heartbeats, leaving), until_first=True)
                 await self._leave_group(heartbeats)
             finally:
                 leaving.cancel()
@@ -78,7 +79,7 @@ class HostedConsumer:
             await self._node.join_limiter.end()
         was_member = not heartbeats.done()
         heartbeats.cancel()
-        await asyncio.wait((heartbeats,))
+        await wait_for_futures((heartbeats,))
         # A member without partitions may skip the leave request: the next member sweep removes it.
         must_leave = self.partitions or self._member.has_partitions
         with suppress(TimeoutError):

@@ -25,6 +25,7 @@ from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.retry_log_contents import KeepReason, PartitionContents, usual_reason
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import topic_resource
@@ -159,7 +160,7 @@ class RetryLogDeleter:
 
     async def _wait(self, group: str, max_wait_s: float | None) -> None:
         if (task := self._running.get(group)) is not None:
-            await asyncio.wait((task,), timeout=max_wait_s)
+            await wait_for_futures((task,), timeout_s=max_wait_s)
 
     async def _delete_all(self, group: str, retry_logs: Sequence[TopicImage]) -> None:
         try:

@@ -23,6 +23,7 @@ from ottla.cluster.shares.acknowledgements import AcknowledgementBatch, checked_
 from ottla.cluster.shares.errors import InvalidRecordStateError, InvalidShareRequestError
 from ottla.cluster.shares.records import SharePartitionKey
 from ottla.cluster.shares.sessions import FINAL_EPOCH, INITIAL_EPOCH, SessionPartition, ShareSession, ShareSessions
+from ottla.common.concurrency import wait_for_futures
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicIdError
 from ottla.kraft.metadata_cache import Metadata
@@ -215,7 +216,7 @@ class ShareFetchService:
 
 async def _wait_for(outcomes: Sequence[Outcome]) -> None:
     if pending := [outcome for outcome in outcomes if not outcome.done()]:
-        await asyncio.wait(pending, timeout=WRITE_TIMEOUT_S)
+        await wait_for_futures(pending, timeout_s=WRITE_TIMEOUT_S)
 
 
 def _error_of(outcome: Outcome) -> OttlaError | None:

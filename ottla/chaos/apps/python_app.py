@@ -22,6 +22,7 @@ from ottla.chaos.targets.ports import ChaosTarget
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.consumer import Consumer
 from ottla.client.producer import Producer
+from ottla.common.concurrency import wait_for_futures
 from ottla.retries import topic_names
 
 MODULE = "ottla_chaos_app"
@@ -86,7 +87,7 @@ class PythonApp:
     async def finish_app(self) -> None:
         """Wait until every record is finished, or none has been for a while. Then stop the app and check it."""
         self._faults_ended.set()
-        await asyncio.wait([self._sending])
+        await wait_for_futures([self._sending])
         if self._working.done():
             return
         now, dead_letters = self._recorder.now, set[int]()
@@ -100,7 +101,7 @@ class PythonApp:
                 if left < before:
                     deadline = now() + self._timeout_s
         self._finished.set()
-        await asyncio.wait([self._working])
+        await wait_for_futures([self._working])
         self._recorder.record(AppFinished(now(), tuple(sorted(dead_letters))))
         if failure := await self._file.run_check():
             self._recorder.record(ViolationObserved(now(), "app-check", f"check() raised {failure:.{ERROR_MAX}}"))

@@ -34,7 +34,7 @@ from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
-from ottla.common.concurrency import run_to_their_ends
+from ottla.common.concurrency import run_to_their_ends, wait_for_futures
 from ottla.errors import ErrorCode
 from ottla.lab.nodes import Action
 
@@ -321,9 +321,9 @@ class ServiceUnderTest:
         """Send the probes, wait for the last results, and record the end. Raises OttlaError."""
         self._has_stalled = self._has_stalled or not await self._catch_up(PROBES_MIN)
         if self._streaming is not None:
-            await asyncio.wait([self._streaming])
+            await wait_for_futures([self._streaming])
         self._stop.set()
-        await asyncio.wait([self._sending])
+        await wait_for_futures([self._sending])
         if self.ledger.probes < PROBES_MIN and not self.ledger.waiting:
             raise ChaosError(f"after the last fault, {self._input.failure or 'too few inputs were accepted'}")
         committed = await self._wait_for_quiet_period()

@@ -15,6 +15,7 @@ from ottla.chaos.history import ClientStarted, CommitOp, FinalRead, RegisterOp, 
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import Workload
 from ottla.chaos.targets.ports import ChaosTarget
+from ottla.common.concurrency import wait_for_futures
 from ottla.storage.validated_batches import MAX_UNPACKED_BYTES_PER_STEP
 
 POLL_S = 0.1
@@ -134,7 +135,7 @@ class WorkloadClients:
         """Stop the producers, read the whole topic, and give all readers `timeout_s` to receive the same records."""
         await self._require_commits(timeout_s)
         self._stop.set()
-        await asyncio.wait(self._producing)
+        await wait_for_futures(self._producing)
         final = ClientProgress()
         name, setup = self._setup("final-reader", "grpc")
         try:

@@ -17,6 +17,7 @@ from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import APP_ROLE, BASELINE_S, ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget
+from ottla.common.concurrency import wait_for_futures
 
 POLL_S = 0.1
 
@@ -235,7 +236,7 @@ class Nemesis:
 
     async def _wait_for_active(self) -> None:
         if self._active:
-            await asyncio.wait(self._active)
+            await wait_for_futures(self._active)
         while self._active:
             self._active.pop().result()
 

@@ -18,6 +18,7 @@ from ottla.chaos.targets.ports import ChaosTarget
 from ottla.client.errors import ClientError
 from ottla.client.kafka.errors import raise_for_code
 from ottla.cluster.shares.records import SharePartitionKey
+from ottla.common.concurrency import wait_for_futures
 from ottla.wire.messages import describe_share_group_offsets as describing
 from ottla.wire.messages import incremental_alter_configs as configs
 
@@ -82,7 +83,7 @@ class ShareClients:
         self._stop.set()
         for worker in self._workers:
             worker.must_close = True
-        await asyncio.wait(self._tasks, timeout=CLOSE_TIMEOUT_S)
+        await wait_for_futures(self._tasks, timeout_s=CLOSE_TIMEOUT_S)
         for task in self._tasks:
             task.cancel()
 

@@ -17,6 +17,7 @@ from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
 from ottla.client.records import TopicPartition
+from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode
 from ottla.retries import topic_names
 
@@ -71,7 +72,7 @@ class StorageClients:
         """Stop the clients, and compare the topics with what was written."""
         self._stop.set()
         if self._tasks:
-            await asyncio.wait(self._tasks)
+            await wait_for_futures(self._tasks)
             async for problem in self.problems(self._target.grpc, math.inf, timeout_s):
                 self._report(problem)
 

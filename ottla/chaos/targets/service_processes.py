@@ -9,6 +9,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.scenario import AppWorkload
 from ottla.chaos.targets.ports import LINE_MAX, LOG_LINES_MAX, ChaosTarget, LogLine
 from ottla.chaos.targets.shell import ShellResult, client_environment, run_shell, signal_group
+from ottla.common.concurrency import wait_for_futures
 from ottla.lab.nodes import Action
 
 STOP_TIMEOUT_S = 10.0
@@ -50,7 +51,7 @@ class ServiceProcesses:
             return
         for number in (signal.SIGTERM, signal.SIGKILL) if action == "stop" else (signal.SIGKILL,):
             signal_group(process, number)
-            await asyncio.wait([logging], timeout=STOP_TIMEOUT_S)
+            await wait_for_futures([logging], timeout_s=STOP_TIMEOUT_S)
         if not logging.done():
             logging.cancel()
             raise ChaosError(f"a process of {instance} has left its group and still runs: keep it in the foreground")

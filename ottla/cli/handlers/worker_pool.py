@@ -15,7 +15,7 @@ from ottla.app.monitoring.metrics import AppReport, HandlerCounts, summed
 from ottla.cli.handlers.worker import REPORT, STOP, ExitCode
 from ottla.cli.terminal import echo
 from ottla.common.child_process import KILL, ChildProcess, RestartBackoff
-from ottla.common.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends, wait_for_futures
 
 RESPONSE_S = 1.0
 """How long a process may take to report its state."""
@@ -82,7 +82,7 @@ class WorkerProcess:
             # wait for it, and it ends with the connection.
             self._report_request = loop.create_task(self._request_report())
             self._requested_s = loop.time()
-        await asyncio.wait([self._report_request], timeout=RESPONSE_S)
+        await wait_for_futures([self._report_request], timeout_s=RESPONSE_S)
         if self._report_request.done():
             return self.last
         silent_s = loop.time() - self._requested_s

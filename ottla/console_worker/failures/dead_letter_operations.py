@@ -8,6 +8,7 @@ from contextlib import aclosing
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.cluster.console.routes import NoParameters, route
 from ottla.cluster.security.caller import Caller
+from ottla.common.concurrency import wait_for_futures
 from ottla.console_worker.administration.requests import ChangeResult
 from ottla.console_worker.failures.dead_letter_messages import (
     DeadLetterDetail,
@@ -148,10 +149,10 @@ class DeadLetterOperations:
             try:
                 while not work.done():
                     yield DecisionProgress(sum(counts), len(chosen))
-                    await asyncio.wait([work], timeout=PROGRESS_EVERY_S)
+                    await wait_for_futures([work], timeout_s=PROGRESS_EVERY_S)
             finally:
                 work.cancel()
-                await asyncio.wait([work])
+                await wait_for_futures([work])
             yield DecisionProgress(work.result(), len(chosen))
 
     async def _read_index(self, access: LogAccess, caller: Caller, group: str) -> tuple[DeadLetterIndex, LogCoverage]:

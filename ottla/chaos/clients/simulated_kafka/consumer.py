@@ -9,6 +9,7 @@ from ottla.chaos.clients.simulated_kafka.router import KafkaRouter
 from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
 from ottla.client.kafka.errors import raise_for_code
+from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode
 from ottla.records.batch import iter_headers
 from ottla.records.record import Record, decode_batch
@@ -71,7 +72,7 @@ class SimKafkaConsumer:
         if not self._fetches:
             await asyncio.sleep(POLL_S)
             return []
-        await asyncio.wait(self._fetches.values(), timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
+        await wait_for_futures(self._fetches.values(), timeout_s=POLL_S, until_first=True)
         partition = next((partition for partition, fetch in self._fetches.items() if fetch.done()), None)
         if partition is None:
             return []
