@@ -1,5 +1,5 @@
 # The image of every node. The base image must have Python 3.11 or newer, and pip.
-ARG PYTHON_IMAGE=python:3.11-slim
+ARG PYTHON_IMAGE=python:3.14-slim
 
 # This stage has no sources, so a change of the code neither repeats it nor changes its large layer.
 FROM ${PYTHON_IMAGE} AS dependencies

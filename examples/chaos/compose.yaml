@@ -36,7 +36,7 @@ services:
       dockerfile: examples/chaos/payments/Dockerfile
       network: host
       args:
-        PYTHON_IMAGE: ${PYTHON_IMAGE:-python:3.11-slim}
+        PYTHON_IMAGE: ${PYTHON_IMAGE:-python:3.14-slim}
     deploy: {replicas: 2}
     init: true
     restart: on-failure

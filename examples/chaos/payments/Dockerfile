@@ -1,5 +1,5 @@
 # The context is the repository's root, because of the .proto files.
-ARG PYTHON_IMAGE=python:3.11-slim
+ARG PYTHON_IMAGE=python:3.14-slim
 FROM ${PYTHON_IMAGE}
 WORKDIR /app
 RUN pip install --no-cache-dir --quiet 'grpcio-tools>=1.66' 'psycopg[binary]>=3.2'

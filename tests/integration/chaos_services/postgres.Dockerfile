@@ -1,5 +1,5 @@
 # Stands in for the image of PostgreSQL, so that the test needs no further image from a registry.
-FROM python:3.11-slim
+FROM python:3.14-slim
 RUN apt-get update -qq \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends postgresql >/dev/null \
  && cd /etc/postgresql/*/main \
