@@ -6,26 +6,34 @@ none has the same. Each node judges only its own batches.
 
 A log with a contested batch is copied again only if two other replicas agree. Even then its contested batches stay as
 a stray log, because one of the two may have copied the wrong ones from the other. Without such a majority, all copies
-stay as they are until an operator has chosen. No reader gets a contested batch, and no follower does.
+stay as they are until an operator has chosen. No consumer, follower or repair gets a contested batch.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from ottla.cluster.repair.copy_rules import BatchCrcs, crcs_of, find_contested
-from ottla.cluster.repair.replica_copies import ReplicaCopies, Source
+from msgspec.structs import replace
+
+from ottla.cluster.repair.copy_rules import BatchCrcs, ReplicaCopy, crcs_of, find_contested
+from ottla.cluster.repair.replica_copies import ReplicaCopies, Source, read_headers
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.concurrency import wait_for_futures
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import BatchHeader
 
-READER_WAIT_S = 1.0
-"""A read waits this long for another replica's CRCs."""
-SILENT_S = 10.0
-"""Afterwards no read asks that node for this long. Otherwise a frozen node would delay every one of them."""
+log = get_logger("scrub")
+
+READER_WAIT_S = 5.0
+"""A read waits this long for the CRCs of another replica, unless its node is fenced meanwhile."""
+SILENT_S = 30.0
+"""Afterwards no read asks that node for this long. Otherwise it would delay every one of them."""
+FENCED_POLL_S = 0.1
+_CHOOSE = "Compare the copies with `ottla kafka-dump-log`, and keep only the right one with `ottla topics reassign`"
 
 
 class ComparisonResult(NamedTuple):
@@ -58,73 +66,110 @@ class ReplicaComparison:
         answers = list[BatchCrcs | None]()
         for node_id in self._copies.other_replicas(partition):
             if own:
-                answers.append(await request(node_id, partition, range(min(own)[0], max(own)[0] + 1)))
+                copy = await request(node_id, partition, range(min(own)[0], max(own)[0] + 1))
+                answers.append(None if copy is None else copy.crcs)
                 own = {place: crc for place, crc in own.items() if (answers[-1] or {}).get(place) != crc}
         base_offsets = set(find_contested(own, [crcs for crcs in answers if crcs]))
         contested = [header for header in headers if header.base_offset in base_offsets]
         offsets = range(contested[0].base_offset, contested[-1].next_offset) if contested else range(0)
         return ComparisonResult(offsets, is_complete=not own or None not in answers)
 
-    async def resolve(self, partition: Partition, contested: range) -> str | None:
-        """Take the next step to replace contested batches. Returns what is left to do, or None if they are gone."""
-        # Retention deletes the last batch last.
-        node_id, offsets = self._copies.node_id, contested[-1:]
-        own = await self._request_crcs(node_id, partition, offsets)
+    async def resolve(self, partition: Partition) -> str:
+        """Release the contested batches that are settled, and take the next step to replace the first other one.
+
+        Returns what is left to do, or "" if no batch is contested any more.
+        """
+        opened = partition.log
+        while contested := opened.contested_offsets:
+            offsets = range(max(contested.start, opened.local_start_offset), min(contested.stop, opened.log_end_offset))
+            try:
+                headers = await read_headers(opened, offsets.start) if offsets else []
+            except OttlaError as error:
+                return f"another replica had other records there, and {error}"
+            headers = [header for header in headers if header.base_offset < offsets.stop]
+            start, obstacle = await self._resolve_part(partition, headers) if headers else (contested.stop, "")
+            if opened.contested_offsets == contested:
+                opened.contested_offsets = range(start, contested.stop) if start < contested.stop else range(0)
+                partition.wake_readers()
+            if obstacle:
+                return obstacle
+        return ""
+
+    async def _resolve_part(self, partition: Partition, headers: Sequence[BatchHeader]) -> tuple[int, str]:
+        """Return the first offset that is not settled and the reason, or the offset after these batches.
+
+        A batch is settled if another replica has the same, or if none has ever reached its offset. That the others no
+        longer have theirs, for example after a compaction, settles nothing.
+        """
+        offsets = range(headers[0].base_offset, headers[-1].next_offset)
         answers = {
             other: await self._request_crcs(other, partition, offsets)
             for other in self._copies.other_replicas(partition)
         }
-        others = {other: crcs for other, crcs in answers.items() if crcs and own and crcs.keys() == own.keys()}
-        if own is not None and (not own or own in others.values()):
-            return None
-        if majority := [other for other, crcs in others.items() if list(others.values()).count(crcs) > 1]:
-            try:
-                await self._copy_again(partition, contested, majority)
-            except OttlaError as error:
-                return f"nodes {_listed(majority)} have other records there, but {error}"
-            return f"nodes {_listed(majority)} have other records there, so this replica will be copied again"
-        if others:
-            return (
-                f"node {_listed(list(others))} has other records there, and no third replica decides. Compare the "
-                "copies with `ottla kafka-dump-log`, and keep only the right one with `ottla topics reassign`"
-            )
-        silent = [other for other, crcs in {node_id: own, **answers}.items() if crcs is None]
-        return f"another replica had other records there, and node {_listed(silent)} is silent" if silent else None
+        copies = {other: copy for other, copy in answers.items() if copy is not None}
+        for place, crc in crcs_of(headers).items():
+            votes = {other: copy.crcs[place] for other, copy in copies.items() if place in copy.crcs}
+            if crc in votes.values():
+                continue
+            if majority := [other for other, vote in votes.items() if list(votes.values()).count(vote) > 1]:
+                intact = [other for other in majority if not copies[other].state.is_damaged]
+                return place[0], await self._copy_again(partition, majority, intact)
+            if votes:
+                return place[
+                    0
+                ], f"node {_listed(votes)} has other records there, and no third replica decides. {_CHOOSE}"
+            if silent := answers.keys() - copies.keys():
+                return place[0], f"another replica had other records there, and node {_listed(silent)} is silent"
+            if any(copy.state.end_offset > place[0] for copy in copies.values()):
+                return place[0], f"another replica had other records there, and no longer has them. {_CHOOSE}"
+        return offsets.stop, ""
 
-    async def _copy_again(self, partition: Partition, contested: range, majority: list[int]) -> None:
+    async def _copy_again(self, partition: Partition, majority: list[int], intact: list[int]) -> str:
+        """Hand over to an `intact` replica of the majority, or copy its log. Returns what is left to do."""
         role, registration = partition.role, self._metadata.image.partition(*partition.identity)
-        if isinstance(role, LeaderState) and registration is not None:
-            await self._replicas.request_new_leaders({partition.identity: registration})
-        elif isinstance(role, FollowerState) and role.leader_id in majority:
-            await self._copies.keep_copy(Source(self._copies.node_id), partition, contested)
-            await self._copies.copy_again(partition, "two other replicas have other records")
+        try:
+            if isinstance(role, LeaderState) and registration is not None and intact:
+                proposal = replace(
+                    registration, isr=(role.node_id, *(node for node in registration.isr if node in intact))
+                )
+                await self._replicas.request_new_leaders({partition.identity: proposal})
+            elif isinstance(role, FollowerState) and role.leader_id in intact:
+                await self._copies.keep_copy(Source(self._copies.node_id), partition, partition.log.contested_offsets)
+                await self._copies.copy_again(partition, "two other replicas have other records")
+        except OttlaError as error:
+            return f"nodes {_listed(majority)} have other records there, but {error}"
+        return f"nodes {_listed(majority)} have other records there, so this replica will be copied again"
 
-    async def _request_crcs_for_reader(self, node_id: int, partition: Partition, offsets: range) -> BatchCrcs | None:
+    async def _request_crcs_for_reader(self, node_id: int, partition: Partition, offsets: range) -> ReplicaCopy | None:
         loop = asyncio.get_running_loop()
         if loop.time() < self._silent_until_s.get(node_id, 0):
             return None
-        try:
-            async with asyncio.timeout(READER_WAIT_S):
-                return await self._request_crcs(node_id, partition, offsets)
-        except TimeoutError:
+        deadline_s = loop.time() + READER_WAIT_S
+        async with asyncio.TaskGroup() as tasks:
+            request = tasks.create_task(self._request_crcs(node_id, partition, offsets))
+            while not request.done() and self._copies.is_running(node_id) and loop.time() < deadline_s:
+                await wait_for_futures([request], timeout_s=FENCED_POLL_S)
+            if request.done():
+                return request.result()
+            request.cancel()
+        if self._copies.is_running(node_id) and loop.time() >= self._silent_until_s.get(node_id, 0):
             self._silent_until_s[node_id] = loop.time() + SILENT_S
-            return None
+            log.warning("reads are not compared with a node that does not answer", node_id=node_id, seconds=SILENT_S)
+        return None
 
-    async def _request_crcs(self, node_id: int, partition: Partition, offsets: range) -> BatchCrcs | None:
-        """Return the CRCs that a replica has within these offsets; None if it cannot say so now."""
+    async def _request_crcs(self, node_id: int, partition: Partition, offsets: range) -> ReplicaCopy | None:
+        """Return the CRCs that a replica has within these offsets, and its state; None if it cannot say so now."""
         crcs = dict[tuple[int, int], int]()
-        while offsets:
-            copy = await self._copies.request_copy(Source(node_id), partition, offsets, only_crcs=True)
-            if copy is None:
-                return None
-            if offsets.start >= copy.state.end_offset:
-                break
-            if (next_offset := max(copy.next_offset, copy.state.start_offset)) <= offsets.start:
-                return None
+        while copy := await self._copies.request_copy(Source(node_id), partition, offsets, only_crcs=True):
             crcs |= copy.crcs
+            next_offset = max(copy.next_offset, copy.state.start_offset)
+            if offsets.start >= copy.state.end_offset or next_offset >= offsets.stop:
+                return replace(copy, crcs=crcs)
+            if next_offset <= offsets.start:
+                break
             offsets = range(next_offset, offsets.stop)
-        return crcs
+        return None
 
 
-def _listed(node_ids: list[int]) -> str:
+def _listed(node_ids: Iterable[int]) -> str:
     return " and ".join(map(str, sorted(node_ids)))

@@ -27,7 +27,7 @@ from ottla.cluster.replication.partition_state import FollowerState
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.node_log import get_logger
 from ottla.kraft.metadata_cache import Metadata
-from ottla.records.batch import iter_headers
+from ottla.records.batch import BatchHeader, iter_headers
 from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import CopyAwaitedError, DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
 from ottla.storage.log_repair import CopiedBatches
@@ -75,6 +75,12 @@ READ_REPLICA: RpcMethod[ReadReplica, ReplicaCopy] = RpcMethod(
 KEEP_COPY: RpcMethod[KeepCopy, None] = RpcMethod("KeepCopy", KeepCopy, type(None), TrafficClass.CLIENTS)
 
 
+async def read_headers(opened: PartitionLog, offset: int) -> list[BatchHeader]:
+    """Return the headers of a log's next batches, contested or not. Raises the errors of a read."""
+    batches = await read_without_blocking(partial(opened.read, offset, READ_BYTES, end_offset=opened.log_end_offset))
+    return [header for _, header in iter_headers(batches)]
+
+
 class ReplicaCopies:
     """Sends and serves `ReadReplica` and `KeepCopy`. Release 0.1.0 does not know them, and so counts as silent."""
 
@@ -88,7 +94,17 @@ class ReplicaCopies:
     def state_of(self, partition: Partition) -> ReplicaState:
         """Describe a replica on this node."""
         has_old_log = _old_log(self._replicas, *partition.identity) is not None
-        return replace(_state_of(partition.log), high_watermark=partition.high_watermark, has_old_log=has_old_log)
+        return replace(
+            _state_of(partition.log),
+            high_watermark=partition.high_watermark,
+            is_damaged=partition.is_damaged,
+            has_old_log=has_old_log,
+        )
+
+    def is_running(self, node_id: int) -> bool:
+        """Return whether a node is worth a request."""
+        broker = self._metadata.image.brokers.get(node_id)
+        return node_id == self.node_id or (broker is not None and not broker.fenced)
 
     def other_replicas(self, partition: Partition) -> list[int]:
         """Return the other nodes to which a partition is assigned."""
@@ -99,8 +115,7 @@ class ReplicaCopies:
         self, source: Source, partition: Partition, offsets: range = range(0), *, only_crcs: bool = False
     ) -> ReplicaCopy | None:
         """Return a node's answer, or None if there is none."""
-        broker = self._metadata.image.brokers.get(source.node_id)
-        if source.node_id != self.node_id and (broker is None or broker.fenced):
+        if not self.is_running(source.node_id):
             return None
         request = ReadReplica(*partition.identity, offsets.start, offsets.stop, source.is_old_log, only_crcs)
         return await self._reads.call_or_none(source.node_id, request, READ_TIMEOUT_S if offsets else ATTEMPT_S)
@@ -126,7 +141,8 @@ class ReplicaCopies:
         if partition is None or partition.offline is not None:
             raise NotLeaderOrFollowerError(f"node {self.node_id} has no usable replica of the partition", -1, -1)
         is_unchanged = partition.log.unchanged()
-        copy = await _read(partition.log, request)
+        # A repair gets only what a follower would get. A comparison must get everything.
+        copy = await _read(partition.log, request, None if request.only_crcs else partition)
         if request.only_crcs:
             headers = () if copy.is_damaged else (header for _, header in iter_headers(copy.batches))
             copy = replace(copy, batches=b"", crcs=crcs_of(headers))
@@ -195,8 +211,11 @@ def _state_of(opened: PartitionLog) -> ReplicaState:
     )
 
 
-async def _read(opened: PartitionLog, request: ReadReplica) -> ReplicaCopy:
-    """Read the first batches that a request asks for. Raises LogChangedError, LogOfflineError."""
+async def _read(opened: PartitionLog, request: ReadReplica, partition: Partition | None = None) -> ReplicaCopy:
+    """Read the first batches that a request asks for; with a `partition`, only uncontested ones.
+
+    Raises LogChangedError, LogOfflineError.
+    """
     offset, repair, unconfirmed = request.offset, opened.repair, None
     if not opened.local_start_offset <= offset < min(request.end_offset, opened.log_end_offset):
         return ReplicaCopy(_state_of(opened), offset)
@@ -206,11 +225,14 @@ async def _read(opened: PartitionLog, request: ReadReplica) -> ReplicaCopy:
             if not distrusted_batches:
                 return ReplicaCopy(_state_of(opened), next_offset, is_damaged=True)
             batches, unconfirmed = memoryview(distrusted_batches), (distrusted.start, distrusted.stop)
+        elif partition is not None:
+            read_uncontested = partial(partition.read, offset, READ_BYTES, end_offset=opened.log_end_offset)
+            batches = (await read_without_blocking(read_uncontested)).batches
         else:
             read = partial(opened.read, offset, READ_BYTES, end_offset=opened.log_end_offset)
             batches = await read_without_blocking(read)
     except LogDamagedError:
-        # This node now checks the segment, and then knows which offsets are damaged.
+        # This node now checks the segment, and then knows which offsets are damaged. Or the batch is contested.
         return ReplicaCopy(_state_of(opened), offset)
     size = 0
     for position, header in iter_headers(batches):

@@ -10,7 +10,6 @@ import asyncio
 import logging
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
-from functools import partial
 from uuid import UUID
 
 import msgspec
@@ -19,7 +18,7 @@ from msgspec.structs import replace
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.repair.repairs import DamageReport
 from ottla.cluster.repair.replica_comparison import ReplicaComparison
-from ottla.cluster.repair.replica_copies import READ_BYTES
+from ottla.cluster.repair.replica_copies import read_headers
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -27,9 +26,8 @@ from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.records.batch import BatchHeader, iter_headers
+from ottla.records.batch import BatchHeader
 from ottla.storage import checkpoint
-from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import UnreadableFileError
 from ottla.storage.log_directory import LogDirectory, LogKey
 from ottla.storage.partition_log import PartitionLog
@@ -191,11 +189,9 @@ class Scrub:
             if (offset := max(offset, opened.local_start_offset)) >= min(end_offset, opened.log_end_offset):
                 break
             opened.unverified_offsets = range(offset, end_offset)
-            read = partial(opened.read, offset, READ_BYTES, end_offset=opened.log_end_offset)
-            batches = await read_without_blocking(read)
-            headers = [header for _, header in iter_headers(batches)]
+            headers = await read_headers(opened, offset)
             is_complete = await self._compare(partition, headers)
-            await asyncio.sleep(self._allowed_s(len(batches)))
+            await asyncio.sleep(self._allowed_s(sum(header.size for header in headers)))
             if not is_complete:
                 return
             offset = headers[-1].next_offset if headers else end_offset
@@ -208,18 +204,10 @@ class Scrub:
             self._obstacles = {
                 key: obstacle
                 for key in self._contested()
-                if (partition := self._partition(key)) and (obstacle := await self._resolve(partition))
+                if (partition := self._partition(key)) and (obstacle := await self._comparison.resolve(partition))
             }
             await self._save()
             await asyncio.sleep(RESOLVE_EVERY_S)
-
-    async def _resolve(self, partition: Partition) -> str | None:
-        offsets = partition.log.contested_offsets
-        obstacle = await self._comparison.resolve(partition, offsets)
-        if obstacle is None and partition.log.contested_offsets == offsets:
-            partition.log.contested_offsets = range(0)
-            partition.wake_readers()
-        return obstacle
 
     async def _scrub_when_due(self) -> None:
         while True:

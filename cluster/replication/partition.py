@@ -471,6 +471,14 @@ class Partition:
             batches = self._uncontested(batches, reads)
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
 
+    def require_uncontested(self) -> None:
+        """Raise SegmentDamagedError if another replica contradicts any batch of the log."""
+        if contested := self.log.contested_offsets:
+            raise SegmentDamagedError(
+                f"the replicas of {self.name} have different records at the offsets {contested.start} to "
+                f"{contested.stop - 1}: see `ottla cluster check`"
+            )
+
     def _uncontested(self, batches: memoryview, reads: DiskReads) -> memoryview:
         """Return the batches before the first contested one. Unverified ones are compared first.
 
@@ -480,10 +488,7 @@ class Partition:
         for position, header in iter_headers(batches):
             if header.last_offset in contested:
                 if not position:
-                    raise SegmentDamagedError(
-                        f"the replicas of {self.name} have different records at the offsets {contested.start} to "
-                        f"{contested.stop - 1}: see `ottla cluster check`"
-                    )
+                    self.require_uncontested()
                 batches = batches[:position]
                 break
             if header.last_offset in self.log.unverified_offsets:

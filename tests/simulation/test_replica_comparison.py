@@ -11,8 +11,9 @@ from ottla.client.admin import Admin
 from ottla.client.repair import find_damage, scrub_cluster
 from ottla.cluster.repair.copy_rules import crcs_of
 from ottla.cluster.repair.replica_comparison import READER_WAIT_S
-from ottla.cluster.repair.replica_copies import ReplicaCopies
+from ottla.cluster.repair.replica_copies import ReadReplica, ReplicaCopies
 from ottla.cluster.repair.scrub import Scrub
+from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
@@ -23,19 +24,20 @@ from ottla.storage.errors import SegmentDamagedError
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
-from tests.simulation.test_damaged_logs import NODES, RECORDS, broker_of, until_equal
+from tests.simulation.test_damaged_logs import NODES, RECORDS, broker_of, flip, until_equal
 from tests.storage.batches import batch, state_of, values_of
+from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
 
-def misdirect(cluster: ReplicatedTopic, node_id: int) -> None:
-    """Replace the batch at offset 10 with a valid one of the same size."""
+def misdirect(cluster: ReplicatedTopic, node_id: int, offset: int = 10) -> None:
+    """Replace the batch at this offset with a valid one of the same size."""
     builder = BatchBuilder()
     for value in b"xx", b"yy":
         builder.append(cluster.wall_ms(), b"k", value)
     disk, path = cluster.node(node_id).disk, cluster.segment_paths(node_id)[0]
-    position = next(position for position, header in iter_headers(disk.files()[path]) if header.base_offset == 10)
+    position = next(at for at, header in iter_headers(disk.files()[path]) if header.base_offset == offset)
     disk.patch(path, position + CRC_AT, bytes(builder.build())[CRC_AT:])
 
 
@@ -61,7 +63,7 @@ async def lead_with(cluster: ReplicatedTopic, *replicas: int) -> None:
     await cluster.until_in_sync()
     await cluster.change_assignment(*replicas)
     await cluster.change(ElectLeaders(partitions=((TOPIC, 0),)))
-    await until(lambda: cluster.replica_on(replicas[0]).role.leader_epoch == cluster.registration.leader_epoch, 1, "it")
+    await until(lambda: isinstance(cluster.replica_on(replicas[0]).role, LeaderState), 1, "the new leader")
     assert cluster.registration.leader == replicas[0]
 
 
@@ -115,6 +117,8 @@ async def test_only_the_contested_batches_are_withheld_also_after_a_restart() ->
             await cluster.fetch_once(11)
         assert (await cluster.fetch_once(12)).next_offset == 30
         assert cluster.replica().is_compaction_paused
+        by_time = await cluster.leader(TOPIC).offsets.find(ANYBODY, TOPIC, 0, OffsetQuery.MAX_TIMESTAMP, -1)
+        assert isinstance(by_time.error, SegmentDamagedError)
 
 
 async def test_a_new_follower_gets_no_contested_batch_and_so_casts_no_vote() -> None:
@@ -129,22 +133,83 @@ async def test_a_new_follower_gets_no_contested_batch_and_so_casts_no_vote() -> 
         assert await cluster.read() == RECORDS
 
 
-@pytest.mark.usefixtures("only_reads_compare")
-async def test_a_silent_replica_delays_only_one_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def never_answer(*_: object) -> None:
-        await asyncio.Event().wait()
-
-    async with replicated_topic((1, 2)) as cluster:
+async def test_a_repair_copies_no_contested_batch() -> None:
+    async with replicated_topic(NODES) as cluster:
         await cluster.fill(range(30))
         for node in cluster.nodes:
             await node.kill()
-            node.start()
+        misdirect(cluster, 1)
+        flip(cluster, 2, 5)
+        await cluster.start(*NODES)
+        await asyncio.sleep(60)
+        assert sum("no third replica" in problem for problem in await problems_after_a_scrub(cluster, 10)) == 2
+        await cluster.move_to(3)
+        assert await cluster.read() == RECORDS
+
+
+@pytest.mark.parametrize("change", ["compaction", "damage"])
+async def test_a_batch_stays_contested_when_the_other_replica_no_longer_has_its_own(change: str) -> None:
+    async with replicated_topic((2, 1), {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}) as cluster:
+        await cluster.fill(range(30))
+        await cluster.node(1).kill()
+        misdirect(cluster, 1)
+        cluster.node(1).start()
+        await until(lambda: contested_logs(cluster) == 1, LIMIT_S, "the comparison")
+        if change == "damage":
+            flip(cluster, 2, 5)
+        else:
+            await cluster.configure({"segment.ms": "1000"})
+            await until(lambda: cluster.replica_on(2).log.compacted_offset == 30, LIMIT_S, "the compaction")
+        await asyncio.sleep(30)
+        assert cluster.replica_on(1).log.contested_offsets == range(10, 12)
+        assert any("had other records there" in problem for problem in await problems_after_a_scrub(cluster, 10))
+
+
+async def test_two_replicas_that_are_wrong_at_different_offsets_are_both_copied_again() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await cluster.fill(range(30))
+        for node in cluster.nodes:
+            await node.kill()
+        misdirect(cluster, 1, 10)
+        misdirect(cluster, 2, 20)
+        await cluster.start(1, 2)
+        await until(lambda: contested_logs(cluster) == 2, LIMIT_S, "the comparison")
+        await cluster.until_in_sync(1, 2)
+        await cluster.start(3)
+        await until_copied(cluster)
+        assert await cluster.read() == RECORDS
+
+
+@pytest.mark.usefixtures("only_reads_compare")
+@pytest.mark.parametrize("other", ["slow", "silent", "frozen"])
+async def test_reads_wait_for_another_replica_only_while_it_may_answer(
+    monkeypatch: pytest.MonkeyPatch, other: str
+) -> None:
+    answer = ReplicaCopies.handle_rpc
+
+    async def answer_late(copies: ReplicaCopies, request: ReadReplica) -> object:
+        await asyncio.sleep(READER_WAIT_S - 1 if other == "slow" else 3600)
+        return await answer(copies, request)
+
+    async with replicated_topic((1, 2)) as cluster:
+        await misdirect_during_a_crash(cluster, 1)
         await lead_with(cluster, 1, 2)
-        monkeypatch.setattr(ReplicaCopies, "handle_rpc", never_answer)
+        await cluster.offset_of(OffsetQuery.LATEST)
+        monkeypatch.setattr(ReplicaCopies, "handle_rpc", answer_late)
+        if other == "frozen":
+            if (broker := broker_of(cluster, 2)).controller.active:
+                broker.driver.transfer_leadership()
+                await until(lambda: not broker.controller.active, LIMIT_S, "another controller")
+            cluster.pause(2)
         began_s = asyncio.get_running_loop().time()
-        for offset in range(0, 30, 2):
+        for offset in range(12, 30, 2):
             assert (await cluster.fetch_once(offset)).next_offset == 30
-        assert asyncio.get_running_loop().time() - began_s == pytest.approx(READER_WAIT_S, abs=0.1)
+        waited_s = asyncio.get_running_loop().time() - began_s
+        if other == "slow":
+            with pytest.raises(SegmentDamagedError):
+                await cluster.fetch_once(10)
+        else:
+            assert waited_s == pytest.approx(READER_WAIT_S if other == "silent" else 1.3, abs=0.5)
 
 
 @pytest.mark.usefixtures("only_reads_compare")
