@@ -69,7 +69,8 @@ class Coordinator:
     def delete_offsets_of_deleted_topics(self) -> GroupStep:
         """Delete the offsets of deleted topics."""
         deleted, self._deleted_topics = self._deleted_topics, []
-        return self.offsets.forget(deleted) if deleted else GroupStep()
+        new_ids = {name: self._context.topics.topic_id(name) for name in deleted}
+        return self.offsets.forget(new_ids) if deleted else GroupStep()
 
     def read(self, key: bytes, value: bytes | None, now: Timestamps) -> None:
         """Load one record. For offsets, only the last record of each key is decoded, in `read_all`."""

@@ -186,20 +186,26 @@ class CommittedOffsets:
         known = self.partitions(group)
         return GroupStep(records=[tombstone(group, partition) for partition in partitions if partition in known])
 
-    def forget(self, topics: Iterable[str]) -> GroupStep:
+    def forget(self, topics: Mapping[str, UUID | None]) -> GroupStep:
         """Delete all offsets of deleted topics, so that a new topic with the same name is read from its start.
 
-        In the log, the tombstones follow commits that are in progress, and precede commits for the new topic.
+        `topics` has the ids of such new topics. Their offsets stay: a coordinator that learns late of a deletion may
+        have loaded some. In the log, the tombstones follow commits that are in progress.
         """
-        gone = frozenset(topics)
         records = []
         for group in dict.fromkeys([*self._groups, *self._in_flight, *self._pending]):
             records += [
-                tombstone(group, topic_partition)
-                for topic_partition in self.partitions(group)
-                if topic_partition.topic in gone
+                tombstone(group, partition)
+                for partition in self.partitions(group)
+                if partition.topic in topics and topics[partition.topic] not in self._topic_ids(group, partition)
             ]
         return GroupStep(records=records)
+
+    def _topic_ids(self, group: str, partition: OffsetPartition) -> set[UUID]:
+        """Return the topic ids of a partition's committed offset, and of those in open transactions."""
+        pending = self._pending[group].by_key.get(partition, {}) if group in self._pending else {}
+        offsets = self.of(group).get(partition), *pending.values()
+        return {offset.topic_id for offset in offsets if offset is not None and offset.topic_id is not None}
 
     def expired(
         self, group: str, *, wall_ms: int, retention_ms: int, since_wall_ms: int, subscribed: frozenset[str]

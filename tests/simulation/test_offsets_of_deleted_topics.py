@@ -4,7 +4,14 @@ import pytest
 
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.requests import Commit
-from ottla.kraft.metadata.requests import DeleteTopics
+from ottla.kraft.metadata.requests import (
+    AlterPartitionReassignments,
+    CreateTopics,
+    DeleteTopics,
+    ElectLeaders,
+    NewTopic,
+    Reassignment,
+)
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.sim_cluster import until
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
@@ -54,3 +61,34 @@ async def test_a_topic_does_not_get_the_offsets_that_a_failed_coordinator_has_no
         assert cluster.leader(OFFSETS_TOPIC).groups.positions(ANYBODY, "g", None) == {}
         await cluster.commit_offset(0)
         assert await cluster.offset() == 0
+
+
+async def test_a_coordinator_that_learns_late_of_a_deletion_keeps_the_offsets_of_the_new_topic() -> None:
+    async def coordinate_on(*replicas: int) -> None:
+        reassignment = Reassignment(topic=OFFSETS_TOPIC, partition=0, replicas=replicas)
+        await cluster.change(AlterPartitionReassignments(reassignments=(reassignment,)))
+        await cluster.change(ElectLeaders(partitions=((OFFSETS_TOPIC, 0),)))
+
+    async with backed_up_cluster(3, url="") as cluster:
+        await cluster.create({})
+        await cluster.commit_offset(4)
+        controller = next(broker.node_id for broker in cluster.brokers() if broker.controller.active)
+        first, late = (node_id for node_id in cluster.ids if node_id != controller)
+        await coordinate_on(first, late, controller)
+        assert await cluster.offset() == 4
+        cluster.cut(controller, late)
+        # After a cut, the first entry arrives alone, and all others together.
+        await cluster.configure({"retention.ms": "1000000"})
+        await cluster.change(DeleteTopics(names=(TOPIC,)))
+        await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((first, controller),)),)))
+        coordinator = cluster.leader(OFFSETS_TOPIC)
+        await coordinator.metadata.applied(cluster.broker.image.offset)
+        await cluster.commit_offset(2)
+        await coordinate_on(late, first, controller)
+        cluster.heal_all()
+        await until(lambda: len({broker.image.offset for broker in cluster.brokers()}) == 1, 5, "the metadata")
+        await cluster.offset()
+        offsets_log = cluster.replica(OFFSETS_TOPIC)
+        await until(lambda: offsets_log.high_watermark == offsets_log.log.log_end_offset, 5, "any tombstone")
+        assert cluster.leader(OFFSETS_TOPIC).node_id == late
+        assert await cluster.offset() == 2
