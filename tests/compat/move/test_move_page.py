@@ -300,9 +300,10 @@ def fetch_from_a_forgotten_producer(setup: Setup) -> None:
     terminal, kafka, ottla = setup
     kafka.send("orders", b"forgotten", partition=2)
     assert terminal.fails(terminal.block(STOP)) == "orders-2: the lag is 1\nproblems: 1\n"
-    terminal.succeeds("echo 'sync.group.offsets.enabled = false' >> mm2.properties")
-    with terminal.mirror_maker():
+    terminal.succeeds(terminal.block(SWITCH, 1))
+    with terminal.mirror_maker() as log:
         terminal.wait_for_lag()
+    assert "Unable to sync offsets" not in log.read_text("utf-8")
     assert [record.value for record in ottla.read("orders", 2, "billing")] == [b"after the move", b"forgotten"]
 
 
