@@ -93,6 +93,7 @@ class ReplicaComparison:
                 partition.wake_readers()
             if obstacle:
                 return obstacle
+            await asyncio.sleep(0)
         return ""
 
     async def _resolve_part(self, partition: Partition, headers: Sequence[BatchHeader]) -> tuple[int, str]:
@@ -108,20 +109,19 @@ class ReplicaComparison:
         }
         copies = {other: copy for other, copy in answers.items() if copy is not None}
         for place, crc in crcs_of(headers).items():
+            offset = place[0]
             votes = {other: copy.crcs[place] for other, copy in copies.items() if place in copy.crcs}
             if crc in votes.values():
                 continue
             if majority := [other for other, vote in votes.items() if list(votes.values()).count(vote) > 1]:
                 intact = [other for other in majority if not copies[other].state.is_damaged]
-                return place[0], await self._copy_again(partition, majority, intact)
+                return offset, await self._copy_again(partition, majority, intact)
             if votes:
-                return place[
-                    0
-                ], f"node {_listed(votes)} has other records there, and no third replica decides. {_CHOOSE}"
+                return offset, f"node {_listed(votes)} has other records there, and no third replica decides. {_CHOOSE}"
             if silent := answers.keys() - copies.keys():
-                return place[0], f"another replica had other records there, and node {_listed(silent)} is silent"
-            if any(copy.state.end_offset > place[0] for copy in copies.values()):
-                return place[0], f"another replica had other records there, and no longer has them. {_CHOOSE}"
+                return offset, f"another replica had other records there, and node {_listed(silent)} is silent"
+            if any(copy.state.end_offset > offset for copy in copies.values()):
+                return offset, f"another replica had other records there, and no longer has them. {_CHOOSE}"
         return offsets.stop, ""
 
     async def _copy_again(self, partition: Partition, majority: list[int], intact: list[int]) -> str:
@@ -129,9 +129,8 @@ class ReplicaComparison:
         role, registration = partition.role, self._metadata.image.partition(*partition.identity)
         try:
             if isinstance(role, LeaderState) and registration is not None and intact:
-                proposal = replace(
-                    registration, isr=(role.node_id, *(node for node in registration.isr if node in intact))
-                )
+                successors = [node_id for node_id in registration.isr if node_id in intact]
+                proposal = replace(registration, isr=(role.node_id, *successors))
                 await self._replicas.request_new_leaders({partition.identity: proposal})
             elif isinstance(role, FollowerState) and role.leader_id in intact:
                 await self._copies.keep_copy(Source(self._copies.node_id), partition, partition.log.contested_offsets)
