@@ -72,6 +72,9 @@ class DiskReads:
 
 
 class _BlockingReads(DiskReads):
+    def require_finished(self, key: Hashable, job: Callable[[], Awaitable[None]]) -> None:
+        """Skip the job: it cannot run while the event loop is blocked. No read for a client or a follower blocks."""
+
     def from_cache(self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:  # noqa: ARG002
         return job(segment.file.read)
 
