@@ -398,7 +398,8 @@ def test_all_readers_survive_the_known_cases(node: Node) -> None:
     check_all_readers(node, KNOWN_CASES)
 
 
-# An example takes seconds, which is too long for shrinking.
+# An example takes seconds, which is too long for shrinking. The warning about its size would hide its failure.
+@pytest.mark.filterwarnings("ignore:Generating overly large repr")
 @pytest.mark.level("nightly")
 @settings(max_examples=scaled(10), phases=[Phase.generate])
 @given(batches=st.lists(BATCHES, min_size=10, max_size=20))
