@@ -86,9 +86,8 @@ class Coordinator:
         """Decode and apply the loaded offsets in steps, and tie each to a topic's id."""
         yield from self._loader.replay(self.offsets)
         yield from self._loader.replay_pending(self.offsets)
-        yield from self.offsets.add_topic_ids(
-            lambda name: None if name in self._deleted_topics else self._context.topics.topic_id(name)
-        )
+        # The topics may change between the steps.
+        yield from self.offsets.match_topics(lambda name: self._context.topics.topic_id(name), self._deleted_topics)  # noqa: PLW0108
 
     def read_pending(self, producer_id: int, key: bytes, value: bytes) -> None:
         """Load an offset of a transaction."""
@@ -176,6 +175,9 @@ class Coordinator:
             # The member has the current generation. A producer cannot wait for the assignment, as a consumer would.
             with suppress(RebalanceInProgressError):
                 self.check_commit(request, now)
+        # A topic may have been deleted since the request was checked. Its tombstones would precede this commit.
+        topic_id_of = self._context.topics.topic_id
+        offsets = {key: offset for key, offset in offsets.items() if offset.topic_id in (None, topic_id_of(key.topic))}
         step = self.offsets.commit(group_id, offsets)
         step.producer = producer
         return step

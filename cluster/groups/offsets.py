@@ -5,7 +5,7 @@ Only offsets that are committed in the log can be read, so a failover never reve
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from typing import NamedTuple
 from uuid import UUID
 
@@ -161,25 +161,36 @@ class CommittedOffsets:
                 steps.append(self.commit(group, changed))
         return steps
 
-    def add_topic_ids(self, topic_id_of: Callable[[str], UUID | None]) -> Iterator[GroupStep | None]:
-        """Rewrite in steps the offsets that have no topic id, and delete those whose topic is gone.
+    def match_topics(
+        self, topic_id_of: Callable[[str], UUID | None], deleted: Container[str]
+    ) -> Iterator[GroupStep | None]:
+        """Delete in steps the loaded offsets whose topic is gone, and add the topic id to those of release 0.1.0.
 
-        No request may come in between: a rewritten offset would replace its commit or deletion.
+        A coordinator knows every topic that its predecessors knew, so an unknown id is that of a deleted topic.
+        `deleted` has the names that may have passed to a new topic. No request may come in between: a rewritten offset
+        would replace its commit or deletion.
         """
         checked = 0
-        for group, known in list(self._groups.items()):
-            unstable = self.unstable(group)
-            without_id = [partition for partition, offset in known.items() if offset.topic_id is None]
-            for first in range(0, len(without_id), OFFSETS_PER_STEP):
-                part = [key for key in without_id[first : first + OFFSETS_PER_STEP] if key not in unstable]
-                offsets = {key: known[key]._replace(topic_id=topic_id_of(key.topic)) for key in part}
-                yield self.commit(group, {key: offset for key, offset in offsets.items() if offset.topic_id})
-                yield GroupStep(
-                    records=[tombstone(group, key) for key, offset in offsets.items() if not offset.topic_id]
-                )
-            if (checked := checked + len(known)) >= 10 * OFFSETS_PER_STEP:
-                checked = 0
-                yield None
+        for group in dict.fromkeys([*self._groups, *self._pending]):
+            partitions = list(self.partitions(group))
+            for first in range(0, len(partitions), OFFSETS_PER_STEP):
+                with_id, tombstones = {}, []
+                known, unstable = self.of(group), self.unstable(group)
+                for partition in (part := partitions[first : first + OFFSETS_PER_STEP]):
+                    topic_id = topic_id_of(partition.topic)
+                    if partition in unstable:
+                        if topic_id not in self._topic_ids(group, partition):
+                            tombstones.append(tombstone(group, partition))
+                    elif known[partition].topic_id is None and topic_id and partition.topic not in deleted:
+                        with_id[partition] = known[partition]._replace(topic_id=topic_id)
+                    elif topic_id is None or known[partition].topic_id != topic_id:
+                        tombstones.append(tombstone(group, partition))
+                if with_id or tombstones:
+                    yield self.commit(group, with_id)
+                    yield GroupStep(records=tombstones)
+                if (checked := checked + len(part)) >= 4 * OFFSETS_PER_STEP:
+                    checked = 0
+                    yield None
 
     def delete(self, group: str, partitions: Iterable[OffsetPartition]) -> GroupStep:
         """Delete the offsets of these partitions, which the caller has checked."""

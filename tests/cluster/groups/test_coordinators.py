@@ -60,9 +60,9 @@ class Node:
         self.image = new
         self.all.roles_changed(new)
 
-    async def commit(self, topic: str, offset: int) -> None:
+    async def commit(self, topic: str, offset: int, life: int = 1) -> None:
         request = OffsetCommitRequest(group_id=G, generation_id_or_member_epoch=-1)
-        positions = {OffsetPartition(topic, 0): CommittedOffset(offset, -1, "", NOW_MS, topic_id=topic_id(topic))}
+        positions = {OffsetPartition(topic, 0): CommittedOffset(offset, -1, "", NOW_MS, topic_id=topic_id(topic, life))}
         await self.all.shard(G).call(Commit(request, positions))
 
     def committed(self) -> dict[str, int]:
@@ -131,7 +131,7 @@ def test_deleting_a_topic_deletes_its_offsets() -> None:
         node.see(image(other=1))
         assert node.committed() == {"other": 5}
         node.see(image(t=2, other=1))
-        await node.commit("t", 7)
+        await node.commit("t", 7, life=2)
         assert node.committed() == {"t": 7, "other": 5}
 
     on_node(work)
@@ -157,7 +157,7 @@ def test_recreating_a_topic_drops_in_flight_offsets_but_not_new_ones() -> None:
             flush(node.partition)
             await asyncio.sleep(0)
             assert node.committed() == {}
-            tasks.create_task(node.commit("t", 4))
+            tasks.create_task(node.commit("t", 4, life=2))
             await asyncio.sleep(0)
             flush(node.partition)
         assert node.committed() == {"t": 4}
@@ -175,5 +175,32 @@ def test_a_coordinator_drops_offsets_of_deleted_topics_after_loading() -> None:
         await asyncio.sleep(LOAD_S)
         assert after.committed() == {}
         loading.cancel()
+
+    on_node(work)
+
+
+@pytest.mark.parametrize("lives", [{}, {"t": 2}], ids=["deleted", "created-again"])
+def test_a_coordinator_deletes_the_offsets_that_its_predecessor_has_left(lives: dict[str, int]) -> None:
+    """It is not enough to hide them: a coordinator of release 0.1.0 would return them."""
+
+    async def work(node: Node) -> None:
+        await node.commit("t", 1000)
+        await node.commit("other", 5)
+        after = Node(node.partition)
+        after.see(image(other=1, **lives))
+        loading = asyncio.create_task(after.all.run_coordinators())
+        await asyncio.sleep(LOAD_S)
+        assert after.committed() == {"other": 5}
+        loading.cancel()
+
+    on_node(work)
+
+
+def test_a_commit_that_a_deletion_has_overtaken_stores_nothing() -> None:
+    async def work(node: Node) -> None:
+        node.see(image(t=2))
+        await node.commit("t", 4, life=2)
+        await node.commit("t", 1000)
+        assert node.committed() == {"t": 4}
 
     on_node(work)
