@@ -127,6 +127,7 @@ KNOWN_CASES = [
     RawBatch([RawRecord(delta) for delta in (0, MAX - NOW_MS, MAX, MIN, MIN + NOW_MS, -NOW_MS - 2)]),
     RawBatch([RawRecord(MIN, value=None), RawRecord(MIN, key=b"tombstone", value=None)]),
     RawBatch([RawRecord(headers=[("größe".encode("latin-1"), b"1"), (None, None)])]),
+    RawBatch([RawRecord(headers=[(b"\0a", b"1"), (b"\0b", b"2")])]),
     RawBatch([RawRecord(value=CLAIM_CHECK, headers=[(b"ottla-claim-check", b"1")])]),
     RawBatch([RawRecord(headers=[(b"ottla-retry-version", b"99"), (b"ottla-dead-letters-version", b"99")])]),
     RawBatch([RawRecord(headers=[(b"ottla-expires-at", b"1")]), RawRecord(value=b"[" * 5000)]),

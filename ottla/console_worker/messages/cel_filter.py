@@ -7,6 +7,9 @@ strings; the worker's limits for memory and CPU time end it then.
 import re
 from typing import Any
 
+from google.protobuf.struct_pb2 import Struct
+from google.protobuf.wrappers_pb2 import BytesValue, StringValue
+
 from ottla.errors import ErrorCode, OttlaError
 
 _STATUS_NAMES = re.compile(r"^[A-Z_]+: (ERROR: <input>:\d+:\d+: )?| \[[A-Z_]+\]$| \(in container ''\)")
@@ -49,7 +52,7 @@ class CelFilter:
     def is_true_for(self, variables: dict[str, Any]) -> bool:
         """Evaluate the expression. Raises CelFilterError, such as for a missing field, and CelMemoryError."""
         try:
-            result = self._program.eval(data=variables)
+            result = self._program.eval(data=_with_zero_bytes(variables) if r"\x00" in repr(variables) else variables)
             value = result.value()
         except MemoryError:
             raise CelMemoryError("the filter needs more memory than the console has: build no long strings") from None
@@ -58,6 +61,23 @@ class CelFilter:
         if isinstance(value, bool):
             return value
         raise CelFilterError(_reason(value) if result.type() == self._error_type else "it is neither true nor false")
+
+
+def _with_zero_bytes(value: Any) -> Any:
+    """Return a value with protobuf messages for its strings. The library cuts Python's strings at a zero byte."""
+    if isinstance(value, str):
+        return StringValue(value=value)
+    if isinstance(value, bytes):
+        return BytesValue(value=value)
+    if isinstance(value, list):
+        return [_with_zero_bytes(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    if not any("\0" in str(name) for name in value):
+        return {name: _with_zero_bytes(field) for name, field in value.items()}
+    message = Struct()
+    message.update(value)
+    return message
 
 
 def _reason(error: object) -> str:

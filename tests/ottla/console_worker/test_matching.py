@@ -50,6 +50,16 @@ def test_each_condition_selects(name: str, matching: str, other: str) -> None:
 
 
 @pytest.mark.parametrize(
+    "expression",
+    ["size(key) == 3", "size(headers) == 2", "headers['a\\x00b'] == 'x\\x00y'", "value[0].s.endsWith('b')"],
+)
+def test_a_filter_sees_what_follows_a_zero_byte(expression: str) -> None:
+    headers = ("a\0b", b"x\0y"), ("a\0c", None)
+    record = RECORD._replace(key=b"\xff\0\xff", value=b'[{"s": "a\\u0000b"}]', headers=headers)
+    assert asyncio.run(matcher_of(filter=expression).is_match(record))
+
+
+@pytest.mark.parametrize(
     ("expression", "reason"),
     [
         ("value.total > 1", "total"),
