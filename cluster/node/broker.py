@@ -374,7 +374,7 @@ class Broker:
         self.lease.is_only_voter = self.controller.is_only_voter
         self.lease.has_damage = self.repairs.has_damage
         self.lease.measure = self.health_monitor.measurements
-        self.replicas.compare_batches = self.scrub.compare_for_read
+        self.replicas.comparison = self.scrub
         self.admin.check_store = self.object_storage.check_store
 
     def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:

@@ -6,13 +6,27 @@ compact independently, so a mix of their batches could have a record without the
 
 from collections.abc import Iterable, Sequence
 from enum import Enum
+from typing import NamedTuple
 
 from msgspec import Struct
 
 from ottla.records.batch import BatchHeader, iter_headers
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
 
-BatchCrcs = dict[tuple[int, int], int]
+
+class BatchCrc(NamedTuple):
+    """Identifies the content of a batch."""
+
+    crc: int
+    is_compacted: bool
+    """Compaction has changed the batch, so another replica may rightly have a different one."""
+
+    def contradicts(self, other: "BatchCrc") -> bool:
+        """Return whether one of two batches with the same offset and leader epoch must be wrong."""
+        return self.crc != other.crc and not self.is_compacted and not other.is_compacted
+
+
+BatchCrcs = dict[tuple[int, int], BatchCrc]
 """The CRCs of batches, by base offset and leader epoch."""
 
 
@@ -39,6 +53,13 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
     """This is such a previous log."""
     superseding_offset: int = 0
     """The end of the records for which compaction may have removed older ones, also in a log that it has copied."""
+    unverified: tuple[int, int] = (0, 0)
+    """The start and end of the offsets that neither saved checksums nor another replica have confirmed."""
+
+    def has_verified(self, offset: int, leader_epoch: int) -> bool:
+        """Return whether the log has this offset in this leader epoch, and needs no comparison there."""
+        is_present = self.start_offset <= offset < self.end_offset and offset not in range(*self.unverified)
+        return is_present and LeaderEpochs(self.epochs).epoch_at(offset) == leader_epoch
 
 
 class ReplicaCopy(Struct, frozen=True):
@@ -55,6 +76,18 @@ class ReplicaCopy(Struct, frozen=True):
     """The batches may be another topic's, unless a second log has the same batches between these two offsets."""
     crcs: BatchCrcs = {}
     """Takes the place of `batches` if only these were requested."""
+
+    def contradicts(self, place: tuple[int, int], own: BatchCrc) -> bool:
+        """Return whether `crcs` has a different batch at this offset and leader epoch, and compaction is no reason."""
+        return place in self.crcs and self.crcs[place].contradicts(own)
+
+    def confirms(self, place: tuple[int, int], own: BatchCrc) -> bool:
+        """Return whether `crcs` has the same batch."""
+        return place in self.crcs and self.crcs[place].crc == own.crc
+
+    def can_replace(self, place: tuple[int, int]) -> bool:
+        """Return whether the log is known to be right at this offset and leader epoch, with or without a batch."""
+        return not self.state.is_damaged and not self.is_damaged and self.state.has_verified(*place)
 
 
 class Verdict(Enum):
@@ -141,21 +174,16 @@ def have_same_batches(first: bytes, second: bytes) -> bool | None:
     return all(first_crcs[key] == second_crcs[key] for key in common) if common else None
 
 
-def find_contested(own: BatchCrcs, others: Sequence[BatchCrcs]) -> list[int]:
-    """Return the base offsets at which another log has a different batch, and none has the same."""
-    return [
-        place[0]
-        for place, crc in own.items()
-        if (crcs := {other[place] for other in others if place in other}) and crc not in crcs
-    ]
-
-
-def crcs_of(headers: Iterable[BatchHeader]) -> BatchCrcs:
-    """Return the CRCs of the batches that compaction has not changed, which are the same in every replica."""
+def crcs_of(headers: Iterable[BatchHeader], compacted_end: float) -> BatchCrcs:
+    """Return the CRCs of the batches that have records. Compaction has changed none from `compacted_end` on."""
     return {
-        (header.base_offset, header.partition_leader_epoch): header.crc
+        (header.base_offset, header.partition_leader_epoch): BatchCrc(
+            header.crc,
+            header.base_offset < compacted_end
+            and (header.records_count <= header.last_offset_delta or header.has_delete_horizon),
+        )
         for header in headers
-        if header.records_count > header.last_offset_delta and not header.has_delete_horizon
+        if header.records_count
     }
 
 

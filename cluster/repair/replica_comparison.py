@@ -7,6 +7,10 @@ none has the same. Each node judges only its own batches.
 A log with a contested batch is copied again only if two other replicas agree. Even then its contested batches stay as
 a stray log, because one of the two may have copied the wrong ones from the other. Without such a majority, all copies
 stay as they are until an operator has chosen. No consumer, follower or repair gets a contested batch.
+
+Replicas compact independently, so the others may no longer have the same batch. That matters only for an *unverified*
+batch, which a crash has left without a saved checksum. It is contested, too, if none confirms it and a verified log has
+its offset. This log is then copied again. Compaction waits for unverified batches, so what it leaves is right.
 """
 
 import asyncio
@@ -15,8 +19,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ottla.cluster.repair.copy_rules import BatchCrcs, ReplicaCopy, crcs_of, find_contested
-from ottla.cluster.repair.replica_copies import ReplicaCopies, Source, read_headers
+from ottla.cluster.repair.copy_rules import BatchCrcs, ReplicaCopy
+from ottla.cluster.repair.replica_copies import ReplicaCopies, Source, batch_crcs, read_headers
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -41,6 +45,8 @@ class ComparisonResult(NamedTuple):
 
     contested: range
     """The offsets from the first contested batch to the last one."""
+    is_contradicted: bool
+    """False if the other replicas have only compacted the contested batches, which is no sign of a fault."""
     is_complete: bool
     """False if a replica was silent, and no other one has confirmed all batches."""
 
@@ -62,17 +68,23 @@ class ReplicaComparison:
         self, partition: Partition, headers: Sequence[BatchHeader], *, has_reader: bool = False
     ) -> ComparisonResult:
         """Ask the other replicas in turn about the batches that none has confirmed yet."""
-        own, request = crcs_of(headers), self._request_crcs_for_reader if has_reader else self._request_crcs
-        answers = list[BatchCrcs | None]()
+        request = self._request_crcs_for_reader if has_reader else self._request_crcs
+        unverified = partition.offsets_to_verify
+        crcs = batch_crcs(partition, headers)
+        own = {place: crc for place, crc in crcs.items() if not crc.is_compacted or place[0] in unverified}
+        answers = list[ReplicaCopy | None]()
         for node_id in self._copies.other_replicas(partition):
             if own:
-                copy = await request(node_id, partition, range(min(own)[0], max(own)[0] + 1))
-                answers.append(None if copy is None else copy.crcs)
-                own = {place: crc for place, crc in own.items() if (answers[-1] or {}).get(place) != crc}
-        base_offsets = set(find_contested(own, [crcs for crcs in answers if crcs]))
-        contested = [header for header in headers if header.base_offset in base_offsets]
+                answers.append(copy := await request(node_id, partition, range(min(own)[0], max(own)[0] + 1)))
+                own = {place: crc for place, crc in own.items() if not (copy and copy.confirms(place, crc))}
+        copies = [copy for copy in answers if copy is not None]
+        contradicted = {place[0] for place, crc in own.items() for copy in copies if copy.contradicts(place, crc)}
+        compacted = {place[0] for place in own for copy in copies if place[0] in unverified and copy.can_replace(place)}
+        contested = [
+            header for header in headers if header.base_offset in contradicted or header.base_offset in compacted
+        ]
         offsets = range(contested[0].base_offset, contested[-1].next_offset) if contested else range(0)
-        return ComparisonResult(offsets, is_complete=not own or None not in answers)
+        return ComparisonResult(offsets, bool(contradicted), is_complete=not own or None not in answers)
 
     async def resolve(self, partition: Partition) -> str:
         """Release the contested batches that are settled, and take the next step to replace the first other one.
@@ -100,7 +112,7 @@ class ReplicaComparison:
         """Return the first offset that is not settled and the reason, or the offset after these batches.
 
         A batch is settled if another replica has the same, or if none has ever reached its offset. That the others no
-        longer have theirs, for example after a compaction, settles nothing.
+        longer have theirs, for example after damage, settles nothing.
         """
         offsets = range(headers[0].base_offset, headers[-1].next_offset)
         answers = {
@@ -108,24 +120,31 @@ class ReplicaComparison:
             for other in self._copies.other_replicas(partition)
         }
         copies = {other: copy for other, copy in answers.items() if copy is not None}
-        for place, crc in crcs_of(headers).items():
+        unverified = partition.offsets_to_verify
+        for place, crc in batch_crcs(partition, headers).items():
             offset = place[0]
-            votes = {other: copy.crcs[place] for other, copy in copies.items() if place in copy.crcs}
-            if crc in votes.values():
+            if any(copy.confirms(place, crc) for copy in copies.values()):
                 continue
+            votes = {other: copy.crcs[place] for other, copy in copies.items() if copy.contradicts(place, crc)}
             if majority := [other for other, vote in votes.items() if list(votes.values()).count(vote) > 1]:
                 intact = [other for other in majority if not copies[other].state.is_damaged]
-                return offset, await self._copy_again(partition, majority, intact)
+                reason = f"nodes {_listed(majority)} have other records there"
+                return offset, await self._copy_again(partition, intact, reason, partition.log.contested_offsets)
             if votes:
                 return offset, f"node {_listed(votes)} has other records there, and no third replica decides. {_CHOOSE}"
+            if offset in unverified and (verified := [other for other in copies if copies[other].can_replace(place)]):
+                reason = f"node {_listed(verified)} has compacted records that a crash has left without checksums"
+                return offset, await self._copy_again(partition, verified, reason)
+            if crc.is_compacted and offset not in unverified:
+                continue
             if silent := answers.keys() - copies.keys():
                 return offset, f"another replica had other records there, and node {_listed(silent)} is silent"
             if any(copy.state.end_offset > offset for copy in copies.values()):
                 return offset, f"another replica had other records there, and no longer has them. {_CHOOSE}"
         return offsets.stop, ""
 
-    async def _copy_again(self, partition: Partition, majority: list[int], intact: list[int]) -> str:
-        """Hand over to an `intact` replica of the majority, or copy its log. Returns what is left to do."""
+    async def _copy_again(self, partition: Partition, intact: list[int], reason: str, stray: range = range(0)) -> str:
+        """Hand over to an `intact` replica, or copy its log and keep the `stray` offsets. Returns what is left."""
         role, registration = partition.role, self._metadata.image.partition(*partition.identity)
         try:
             if isinstance(role, LeaderState) and registration is not None and intact:
@@ -133,11 +152,12 @@ class ReplicaComparison:
                 proposal = replace(registration, isr=(role.node_id, *successors))
                 await self._replicas.request_new_leaders({partition.identity: proposal})
             elif isinstance(role, FollowerState) and role.leader_id in intact:
-                await self._copies.keep_copy(Source(self._copies.node_id), partition, partition.log.contested_offsets)
-                await self._copies.copy_again(partition, "two other replicas have other records")
+                if stray:
+                    await self._copies.keep_copy(Source(self._copies.node_id), partition, stray)
+                await self._copies.copy_again(partition, reason)
         except OttlaError as error:
-            return f"nodes {_listed(majority)} have other records there, but {error}"
-        return f"nodes {_listed(majority)} have other records there, so this replica will be copied again"
+            return f"{reason}, but {error}"
+        return f"{reason}, so this replica will be copied again"
 
     async def _request_crcs_for_reader(self, node_id: int, partition: Partition, offsets: range) -> ReplicaCopy | None:
         loop = asyncio.get_running_loop()
@@ -158,12 +178,13 @@ class ReplicaComparison:
 
     async def _request_crcs(self, node_id: int, partition: Partition, offsets: range) -> ReplicaCopy | None:
         """Return the CRCs that a replica has within these offsets, and its state; None if it cannot say so now."""
-        crcs = dict[tuple[int, int], int]()
+        crcs, is_damaged = BatchCrcs(), False
         while copy := await self._copies.request_copy(Source(node_id), partition, offsets, only_crcs=True):
             crcs |= copy.crcs
+            is_damaged |= copy.is_damaged
             next_offset = max(copy.next_offset, copy.state.start_offset)
             if offsets.start >= copy.state.end_offset or next_offset >= offsets.stop:
-                return replace(copy, crcs=crcs)
+                return replace(copy, crcs=crcs, is_damaged=is_damaged)
             if next_offset <= offsets.start:
                 break
             offsets = range(next_offset, offsets.stop)

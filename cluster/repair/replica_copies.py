@@ -1,6 +1,7 @@
 """Requests batches from the other replicas of a partition, and answers their requests."""
 
-from collections.abc import AsyncGenerator
+import math
+from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from functools import partial
 from typing import NamedTuple
@@ -13,6 +14,7 @@ from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.cluster.repair.copy_rules import (
+    BatchCrcs,
     ReplicaCopy,
     ReplicaState,
     Verdict,
@@ -81,6 +83,14 @@ async def read_headers(opened: PartitionLog, offset: int) -> list[BatchHeader]:
     return [header for _, header in iter_headers(batches)]
 
 
+def batch_crcs(partition: Partition, headers: Iterable[BatchHeader]) -> BatchCrcs:
+    """Return the CRCs of a replica's batches. A foreign batch may look compacted where compaction has never been."""
+    opened = partition.log
+    # A download brings compacted batches without a superseding end.
+    is_known = opened.knows_superseding_end and not partition.uses_object_store
+    return crcs_of(headers, opened.superseding_end.end_offset if is_known else math.inf)
+
+
 class ReplicaCopies:
     """Sends and serves `ReadReplica` and `KeepCopy`. Release 0.1.0 does not know them, and so counts as silent."""
 
@@ -99,6 +109,7 @@ class ReplicaCopies:
             high_watermark=partition.high_watermark,
             is_damaged=partition.is_damaged,
             has_old_log=has_old_log,
+            unverified=(partition.log.unverified_offsets.start, partition.log.unverified_offsets.stop),
         )
 
     def is_running(self, node_id: int) -> bool:
@@ -145,7 +156,7 @@ class ReplicaCopies:
         copy = await _read(partition.log, request, None if request.only_crcs else partition)
         if request.only_crcs:
             headers = () if copy.is_damaged else (header for _, header in iter_headers(copy.batches))
-            copy = replace(copy, batches=b"", crcs=crcs_of(headers))
+            copy = replace(copy, batches=b"", crcs=batch_crcs(partition, headers))
         # The state must describe the log that the batches are from.
         state = self.state_of(partition)
         return replace(copy, state=state) if is_unchanged() else ReplicaCopy(state, request.offset)

@@ -9,7 +9,7 @@ replica answers, and a read that gets there first compares its own batches.
 import asyncio
 import logging
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from uuid import UUID
 
 import msgspec
@@ -134,6 +134,10 @@ class Scrub:
         """Compare the unverified batches of a read, which waits meanwhile. If no replica answers, it gets them."""
         await self._compare(partition, headers, has_reader=True)
 
+    async def compare_for_search(self, partition: Partition) -> None:
+        """Compare all unverified batches at once, as far as other replicas answer. Raises the errors of a read."""
+        await self._compare_log(partition, has_reader=True)
+
     async def run_scrubs(self) -> None:
         """Scrub at the configured interval and on request, and resolve contested batches, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
@@ -159,14 +163,9 @@ class Scrub:
         pause_s = 0.0
         while self._unverified():
             await asyncio.sleep(pause_s)
-            partitions = list(filter(None, map(self._partition, self._unverified())))
-            compacted = [partition for partition in partitions if partition.log.config.compacts]
-            # Batches that compaction has changed cannot be compared, so these logs come first.
-            with ExitStack() as pauses:
-                for partition in compacted:
-                    pauses.enter_context(partition.pause_compaction())
-                await self._compare_logs(compacted)
-            await self._compare_logs([partition for partition in partitions if not partition.log.config.compacts])
+            partitions = filter(None, map(self._partition, self._unverified()))
+            # The compaction of these logs waits, and that of the other replicas may change the batches meanwhile.
+            await self._compare_logs(sorted(partitions, key=lambda partition: not partition.log.config.compacts))
             pause_s = min(pause_s + RETRY_S, IDLE_S)
             await self._save()
 
@@ -181,20 +180,25 @@ class Scrub:
                     logging.WARNING, "a log is compared later", partition=partition.name, error=str(error)
                 )
 
-    async def _compare_log(self, partition: Partition) -> None:
+    async def _compare_log(self, partition: Partition, *, has_reader: bool = False) -> None:
         """Compare the unverified batches, as far as the other replicas answer. Raises the errors of a read."""
         opened = partition.log
-        offset, end_offset = opened.unverified_offsets.start, opened.unverified_offsets.stop
         while self._comparison.has_other_replicas(partition):
-            if (offset := max(offset, opened.local_start_offset)) >= min(end_offset, opened.log_end_offset):
+            start, stop = (
+                max(opened.unverified_offsets.start, opened.local_start_offset),
+                opened.unverified_offsets.stop,
+            )
+            if start >= min(stop, opened.log_end_offset):
                 break
-            opened.unverified_offsets = range(offset, end_offset)
-            headers = await read_headers(opened, offset)
-            is_complete = await self._compare(partition, headers)
-            await asyncio.sleep(self._allowed_s(sum(header.size for header in headers)))
-            if not is_complete:
+            opened.unverified_offsets = range(start, stop)
+            headers = await read_headers(opened, start)
+            # A contested batch stays unverified, which lets a verified log replace it.
+            if not await self._compare(partition, headers, has_reader=has_reader) or opened.contested_offsets:
                 return
-            offset = headers[-1].next_offset if headers else end_offset
+            # A search may have got further meanwhile.
+            if opened.unverified_offsets == range(start, stop):
+                opened.unverified_offsets = range(headers[-1].next_offset if headers else stop, stop) or range(0)
+            await asyncio.sleep(0 if has_reader else self._allowed_s(sum(header.size for header in headers)))
         opened.unverified_offsets = range(0)
 
     async def _resolve_contested(self) -> None:
@@ -276,9 +280,12 @@ class Scrub:
 
     async def _compare(self, partition: Partition, headers: Sequence[BatchHeader], *, has_reader: bool = False) -> bool:
         """Note the contested batches among these, and return whether the comparison is complete."""
-        offsets, is_complete = await self._comparison.compare(partition, headers, has_reader=has_reader)
-        if offsets:
+        offsets, is_contradicted, is_complete = await self._comparison.compare(
+            partition, headers, has_reader=has_reader
+        )
+        if is_contradicted:
             self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
+        if offsets:
             partition.log.contested_offsets = _covering(partition.log.contested_offsets, offsets)
             self._has_contested.set()
         return is_complete

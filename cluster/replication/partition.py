@@ -4,10 +4,10 @@ Check and append are one step: there is no `await` between reading the state and
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 from uuid import UUID
 
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
@@ -17,6 +17,7 @@ from ottla.cluster.replication.log_results import Appended, LogRead
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.common.callbacks import Callbacks
+from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
@@ -41,8 +42,14 @@ class TopicIdPartition(NamedTuple):
     partition: int
 
 
-CompareBatches = Callable[["Partition", Sequence[BatchHeader]], Awaitable[None]]
-"""Compares batches with the other replicas, and adds any difference to the log's `contested_offsets`."""
+class Comparison(Protocol):
+    """Compares unverified batches with the other replicas, and adds any difference to `contested_offsets`."""
+
+    async def compare_for_read(self, partition: "Partition", headers: Sequence[BatchHeader]) -> None:
+        """Compare these batches."""
+
+    async def compare_for_search(self, partition: "Partition") -> None:
+        """Compare all of them."""
 
 
 class Partition:
@@ -81,7 +88,7 @@ class Partition:
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
         self.remote = NO_REMOTE_LOG
         """The part of the log that is in an object store, as in the newest metadata."""
-        self.compare_batches: CompareBatches
+        self.comparison: Comparison
         self._node_id = node_id
         self._compaction_pauses = 0
         self._guard = guard if guard is not None else DiskGuard(log.disk)
@@ -296,8 +303,13 @@ class Partition:
 
     @property
     def is_compaction_paused(self) -> bool:
-        """Whether `pause_compaction` is in effect, or contested records could remove the right ones."""
-        return self._compaction_pauses > 0 or bool(self.log.contested_offsets)
+        """Whether `pause_compaction` is in effect, or foreign records could remove the right ones."""
+        return self._compaction_pauses > 0 or bool(self.log.contested_offsets or self.offsets_to_verify)
+
+    @property
+    def offsets_to_verify(self) -> range:
+        """The unverified offsets that compaction and searches wait for. Release 0.1.0 would never confirm them."""
+        return self.log.unverified_offsets if self.log.config.metadata_level > LEVEL_OF_0_1_0 else range(0)
 
     @property
     def is_damaged(self) -> bool:
@@ -471,8 +483,16 @@ class Partition:
             batches = self._uncontested(batches, reads)
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
 
-    def require_uncontested(self) -> None:
-        """Raise SegmentDamagedError if another replica contradicts any batch of the log."""
+    async def prepare_search(self) -> None:
+        """Compare the unverified batches, because any batch can decide a search by time.
+
+        Raises SegmentDamagedError if a batch is contested, and the errors of a read.
+        """
+        if self.offsets_to_verify:
+            await self.comparison.compare_for_search(self)
+        self._require_uncontested()
+
+    def _require_uncontested(self) -> None:
         if contested := self.log.contested_offsets:
             raise SegmentDamagedError(
                 f"the replicas of {self.name} have different records at the offsets {contested.start} to "
@@ -488,14 +508,14 @@ class Partition:
         for position, header in iter_headers(batches):
             if header.last_offset in contested:
                 if not position:
-                    self.require_uncontested()
+                    self._require_uncontested()
                 batches = batches[:position]
                 break
             if header.last_offset in self.log.unverified_offsets:
                 unverified.append(header)
         if unverified:
             key = self, unverified[0].base_offset, unverified[-1].next_offset
-            reads.require_finished(key, partial(self.compare_batches, self, unverified))
+            reads.require_finished(key, partial(self.comparison.compare_for_read, self, unverified))
         return batches
 
     def flushed(self) -> None:

@@ -99,7 +99,7 @@ class OffsetService:
         self, partition: Partition, timestamp_ms: int | None, end_offset: int
     ) -> TimestampedOffset | None:
         """Search both tiers for a time, or for the largest. The log comes first, because records may leave it."""
-        partition.require_uncontested()
+        await partition.prepare_search()
         if timestamp_ms is None:
             local = await partition.log.max_timestamp(end_offset=end_offset)
         else:

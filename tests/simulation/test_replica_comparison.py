@@ -17,10 +17,11 @@ from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
-from ottla.records.batch import CRC_AT, DELETE_HORIZON_BIT, iter_headers, parse_header
+from ottla.records.batch import CRC_AT, DELETE_HORIZON_BIT, HEADER_BYTES, iter_headers, parse_header, seal
 from ottla.records.record import BatchBuilder
 from ottla.storage import log_checkpoint
 from ottla.storage.errors import SegmentDamagedError
+from ottla.storage.log_maintenance import COMPACTED_CHECKPOINT_MS
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
@@ -30,15 +31,19 @@ from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
+COMPACTED = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}
 
-def misdirect(cluster: ReplicatedTopic, node_id: int, offset: int = 10) -> None:
+
+def misdirect(cluster: ReplicatedTopic, node_id: int, offset: int = 10, *, looks_compacted: bool = False) -> None:
     """Replace the batch at this offset with a valid one of the same size."""
     builder = BatchBuilder()
-    for value in b"xx", b"yy":
+    for value in [b"a single one"] if looks_compacted else [b"xx", b"yy"]:
         builder.append(cluster.wall_ms(), b"k", value)
+    built = bytes(builder.build())
+    foreign = seal(parse_header(built)._replace(last_offset_delta=1), built[HEADER_BYTES:])
     disk, path = cluster.node(node_id).disk, cluster.segment_paths(node_id)[0]
     position = next(at for at, header in iter_headers(disk.files()[path]) if header.base_offset == offset)
-    disk.patch(path, position + CRC_AT, bytes(builder.build())[CRC_AT:])
+    disk.patch(path, position + CRC_AT, foreign[CRC_AT:])
 
 
 async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int, absent: Collection[int] = ()) -> None:
@@ -147,22 +152,96 @@ async def test_a_repair_copies_no_contested_batch() -> None:
         assert await cluster.read() == RECORDS
 
 
-@pytest.mark.parametrize("change", ["compaction", "damage"])
-async def test_a_batch_stays_contested_when_the_other_replica_no_longer_has_its_own(change: str) -> None:
-    async with replicated_topic((2, 1), {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0"}) as cluster:
+async def test_a_batch_stays_contested_when_the_other_replica_no_longer_has_its_own() -> None:
+    async with replicated_topic((2, 1), COMPACTED) as cluster:
         await cluster.fill(range(30))
         await cluster.node(1).kill()
         misdirect(cluster, 1)
         cluster.node(1).start()
         await until(lambda: contested_logs(cluster) == 1, LIMIT_S, "the comparison")
-        if change == "damage":
-            flip(cluster, 2, 5)
-        else:
-            await cluster.configure({"segment.ms": "1000"})
-            await until(lambda: cluster.replica_on(2).log.compacted_offset == 30, LIMIT_S, "the compaction")
+        flip(cluster, 2, 5)
         await asyncio.sleep(30)
         assert cluster.replica_on(1).log.contested_offsets == range(10, 12)
         assert any("had other records there" in problem for problem in await problems_after_a_scrub(cluster, 10))
+
+
+@pytest.mark.parametrize(("replicas", "is_contested_first"), [((2, 1), False), ((2, 1), True), ((2, 1, 3), False)])
+async def test_a_replica_is_copied_again_if_the_others_have_compacted_its_unverified_batches(
+    replicas: tuple[int, ...], is_contested_first: bool
+) -> None:
+    async with replicated_topic(replicas, COMPACTED) as cluster:
+        await cluster.fill(range(30))
+        await cluster.node(1).kill()
+        misdirect(cluster, 1)
+        if is_contested_first:
+            await cluster.start(1)
+            await until(lambda: contested_logs(cluster) == 1, LIMIT_S, "the comparison")
+        await cluster.configure({"segment.ms": "1000"})
+        others = [cluster.replica_on(node_id).log for node_id in replicas if node_id != 1]
+        await until(lambda: all(log.compacted_offset == 30 for log in others), LIMIT_S, "the compaction")
+        await cluster.configure({"min.compaction.lag.ms": "3600000"})
+        if not is_contested_first:
+            await cluster.start(1)
+        partitions = broker_of(cluster, 1).replicas.partitions.values()
+        await until(lambda: any(len(values_of(replica.log)) == 1 for replica in partitions), LIMIT_S, "the copy")
+        await lead_with(cluster, *sorted(replicas))
+        assert await cluster.read() == {29: "29"}
+        assert await problems_after_a_scrub(cluster) == []
+        assert await broker_of(cluster, 1).replicas.stray_logs.all() == []
+
+
+async def test_a_busy_compacted_log_has_few_unverified_batches() -> None:
+    async with replicated_topic((1, 2), COMPACTED) as cluster:
+        await cluster.fill(range(30))
+        await asyncio.sleep(COMPACTED_CHECKPOINT_MS / 1000 + 1)
+        await cluster.fill(range(30, 34))
+        await cluster.node(1).kill()
+        await cluster.node(2).kill()
+        await cluster.start(1)
+        assert cluster.replica_on(1).log.unverified_offsets == range(30, 34)
+
+
+async def test_compaction_waits_for_the_comparison() -> None:
+    async with replicated_topic((1, 2), COMPACTED | {"min.insync.replicas": "1"}) as cluster:
+        await misdirect_during_a_crash(cluster, 1, absent={2})
+        await cluster.until_in_sync(1)
+        await cluster.configure({"segment.ms": "1000"})
+        await asyncio.sleep(60)
+        assert (cluster.replica().high_watermark, cluster.replica().log.compacted_offset) == (30, 0)
+        cluster.node(2).start()
+        await until(lambda: contested_logs(cluster) == 2, LIMIT_S, "the comparison")
+        await cluster.move_to(2)
+        await until(lambda: cluster.replica().log.compacted_offset == 30, LIMIT_S, "the compaction")
+
+
+@pytest.mark.parametrize("replicas", [(1, 2), NODES])
+async def test_a_foreign_batch_that_looks_compacted_is_compared(replicas: tuple[int, ...]) -> None:
+    async with replicated_topic(replicas, COMPACTED) as cluster:
+        await cluster.fill(range(30))
+        for node in cluster.nodes:
+            await node.kill()
+        misdirect(cluster, 1, looks_compacted=True)
+        await cluster.start(*NODES)
+        await asyncio.sleep(30)
+        if replicas == NODES:
+            await until_copied(cluster)
+            assert await cluster.read() == RECORDS
+        else:
+            assert contested_logs(cluster) == 2
+
+
+@pytest.mark.usefixtures("only_reads_compare")
+async def test_a_search_by_time_compares_the_batches_first() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await cluster.fill(range(30))
+        right_offset = await cluster.offset_of(OffsetQuery.MAX_TIMESTAMP)
+        for node in cluster.nodes:
+            await node.kill()
+        await asyncio.sleep(1)
+        misdirect(cluster, 1)
+        await cluster.start(*NODES)
+        await lead_with(cluster, *NODES)
+        assert await cluster.offset_of(OffsetQuery.MAX_TIMESTAMP) == right_offset
 
 
 async def test_two_replicas_that_are_wrong_at_different_offsets_are_both_copied_again() -> None:
@@ -306,7 +385,9 @@ async def test_a_replica_waits_for_a_third_one_that_is_down() -> None:
         assert await cluster.read() == RECORDS
 
 
-def test_batches_that_compaction_has_changed_are_not_compared() -> None:
+@pytest.mark.parametrize("change", [{"records_count": 1}, {"attributes": DELETE_HORIZON_BIT}])
+def test_a_batch_that_compaction_has_changed_contradicts_none(change: dict[str, int]) -> None:
     whole = parse_header(batch(b"a", b"b"))
-    assert crcs_of([whole]) == {(whole.base_offset, whole.partition_leader_epoch): whole.crc}
-    assert crcs_of([whole._replace(records_count=1), whole._replace(attributes=DELETE_HORIZON_BIT)]) == {}
+    changed = whole._replace(crc=whole.crc + 1, **change)
+    (own,) = crcs_of([whole], 2).values()
+    assert [own.contradicts(crc) for end in (2, 0) for crc in crcs_of([changed], end).values()] == [False, True]

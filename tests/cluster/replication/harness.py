@@ -47,7 +47,7 @@ class Harness:
             controller=self,
             isr_changes=IsrChanges(),
         )
-        self.manager.compare_batches = AsyncMock()
+        self.manager.comparison = AsyncMock()
         self.manager.on_log_lost.add(self._lost)
 
     @classmethod
