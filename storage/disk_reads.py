@@ -27,22 +27,23 @@ class _Segment(Protocol):
 class DiskReads:
     """What threads have read for one read of a log. It does not depend on the page cache to keep anything."""
 
-    __slots__ = ("_finished", "_results")
+    __slots__ = ("_checks", "_results")
 
     def __init__(self) -> None:
         self._results: dict[tuple[_Segment, Hashable], tuple[int, Any]] = {}
         """The segment's size at the time, and the job's result or error."""
-        self._finished: tuple[Hashable, ...] = ()
+        self._checks: tuple[tuple[Hashable, bool], ...] = ()
 
-    def require_finished(self, key: Hashable, job: Callable[[], Awaitable[None]]) -> None:
-        """Raise NotCachedError unless this read has already waited for a job on the event loop."""
+    def is_allowed(self, key: Hashable, check: Callable[[], Awaitable[bool]]) -> bool:
+        """Return the result of a check on the event loop. Raises NotCachedError until this read has waited for it."""
 
         async def load() -> None:
-            await job()
-            self._finished += (key,)
+            self._checks += ((key, await check()),)
 
-        if key not in self._finished:
-            raise NotCachedError(load)
+        for checked, result in self._checks:
+            if checked == key:
+                return result
+        raise NotCachedError(load)
 
     def from_cache(self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:
         """Run a job on the cached bytes of a segment's file. If that is not enough, continue as `from_thread`."""
@@ -72,8 +73,9 @@ class DiskReads:
 
 
 class _BlockingReads(DiskReads):
-    def require_finished(self, key: Hashable, job: Callable[[], Awaitable[None]]) -> None:
-        """Skip the job: it cannot run while the event loop is blocked. No read for a client or a follower blocks."""
+    def is_allowed(self, key: Hashable, check: Callable[[], Awaitable[bool]]) -> bool:  # noqa: ARG002
+        """Skip the check: it cannot run while the event loop is blocked. No read for a client or a follower blocks."""
+        return True
 
     def from_cache(self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:  # noqa: ARG002
         return job(segment.file.read)

@@ -56,10 +56,11 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
     unverified: tuple[int, int] = (0, 0)
     """The start and end of the offsets that neither saved checksums nor another replica have confirmed."""
 
-    def has_verified(self, offset: int, leader_epoch: int) -> bool:
-        """Return whether the log has this offset in this leader epoch, and needs no comparison there."""
-        is_present = self.start_offset <= offset < self.end_offset and offset not in range(*self.unverified)
-        return is_present and LeaderEpochs(self.epochs).epoch_at(offset) == leader_epoch
+    def has_reached(self, offset: int, leader_epoch: int) -> bool:
+        """Return whether the log has this offset in this leader epoch. Compaction may have removed its record."""
+        return (
+            self.start_offset <= offset < self.end_offset and LeaderEpochs(self.epochs).epoch_at(offset) == leader_epoch
+        )
 
 
 class ReplicaCopy(Struct, frozen=True):
@@ -85,9 +86,10 @@ class ReplicaCopy(Struct, frozen=True):
         """Return whether `crcs` has the same batch."""
         return place in self.crcs and self.crcs[place].crc == own.crc
 
-    def can_replace(self, place: tuple[int, int]) -> bool:
+    def has_verified(self, place: tuple[int, int]) -> bool:
         """Return whether the log is known to be right at this offset and leader epoch, with or without a batch."""
-        return not self.state.is_damaged and not self.is_damaged and self.state.has_verified(*place)
+        is_trusted = not self.is_damaged and not self.state.is_damaged and place[0] not in range(*self.state.unverified)
+        return is_trusted and self.state.has_reached(*place)
 
 
 class Verdict(Enum):

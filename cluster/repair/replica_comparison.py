@@ -9,8 +9,9 @@ a stray log, because one of the two may have copied the wrong ones from the othe
 stay as they are until an operator has chosen. No consumer, follower or repair gets a contested batch.
 
 Replicas compact independently, so the others may no longer have the same batch. That matters only for an *unverified*
-batch, which a crash has left without a saved checksum. It is contested, too, if none confirms it and a verified log has
-its offset. This log is then copied again. Compaction waits for unverified batches, so what it leaves is right.
+batch, which a crash has left without a saved checksum. Compaction waits for such batches, so what it leaves is right.
+An unverified batch is *replaceable* if no replica confirms it, and a verified log has compacted it. That is no sign of
+a fault. A read of it fails only while that log answers, and this log is copied again when all others are in sync.
 """
 
 import asyncio
@@ -45,10 +46,10 @@ class ComparisonResult(NamedTuple):
 
     contested: range
     """The offsets from the first contested batch to the last one."""
-    is_contradicted: bool
-    """False if the other replicas have only compacted the contested batches, which is no sign of a fault."""
     is_complete: bool
-    """False if a replica was silent, and no other one has confirmed all batches."""
+    """False if no replica has confirmed a batch, and one may still confirm or replace it."""
+    verified_replicas: list[int]
+    """The nodes whose logs have compacted a replaceable batch."""
 
 
 class ReplicaComparison:
@@ -69,22 +70,35 @@ class ReplicaComparison:
     ) -> ComparisonResult:
         """Ask the other replicas in turn about the batches that none has confirmed yet."""
         request = self._request_crcs_for_reader if has_reader else self._request_crcs
-        unverified = partition.offsets_to_verify
-        crcs = batch_crcs(partition, headers)
+        crcs, unverified = batch_crcs(partition, headers), partition.offsets_to_verify
         own = {place: crc for place, crc in crcs.items() if not crc.is_compacted or place[0] in unverified}
-        answers = list[ReplicaCopy | None]()
+        answers = dict[int, ReplicaCopy | None]()
         for node_id in self._copies.other_replicas(partition):
             if own:
-                answers.append(copy := await request(node_id, partition, range(min(own)[0], max(own)[0] + 1)))
+                copy = answers[node_id] = await request(node_id, partition, range(min(own)[0], max(own)[0] + 1))
                 own = {place: crc for place, crc in own.items() if not (copy and copy.confirms(place, crc))}
-        copies = [copy for copy in answers if copy is not None]
-        contradicted = {place[0] for place, crc in own.items() for copy in copies if copy.contradicts(place, crc)}
-        compacted = {place[0] for place in own for copy in copies if place[0] in unverified and copy.can_replace(place)}
-        contested = [
-            header for header in headers if header.base_offset in contradicted or header.base_offset in compacted
-        ]
-        offsets = range(contested[0].base_offset, contested[-1].next_offset) if contested else range(0)
-        return ComparisonResult(offsets, bool(contradicted), is_complete=not own or None not in answers)
+        copies = {node_id: copy for node_id, copy in answers.items() if copy is not None}
+        base_offsets = {
+            place[0] for place, crc in own.items() for copy in copies.values() if copy.contradicts(place, crc)
+        }
+        contested = [header for header in headers if header.base_offset in base_offsets]
+        unconfirmed = [place for place in own if place[0] in unverified and place[0] not in base_offsets]
+        may_be_replaced = any(copy.state.has_reached(*place) for place in unconfirmed for copy in copies.values())
+        return ComparisonResult(
+            range(contested[0].base_offset, contested[-1].next_offset) if contested else range(0),
+            is_complete=not may_be_replaced and (not own or len(copies) == len(answers)),
+            verified_replicas=[node_id for node_id, copy in copies.items() if any(map(copy.has_verified, unconfirmed))],
+        )
+
+    async def replace_unverified(self, partition: Partition, verified_replicas: list[int]) -> None:
+        """Take the next step to replace a log that has a replaceable batch. Raises OttlaError."""
+        role, registration = partition.role, self._metadata.image.partition(*partition.identity)
+        # An absent replica may still confirm the batch, and the ISR may need this one until then.
+        others_are_in_sync = registration and set(self._copies.other_replicas(partition)) <= set(registration.isr)
+        if isinstance(role, LeaderState):
+            await self._hand_over(partition, verified_replicas)
+        elif role.leader_id in verified_replicas and others_are_in_sync:
+            await self._copies.copy_again(partition, "the others have compacted what a crash has left unverified")
 
     async def resolve(self, partition: Partition) -> str:
         """Release the contested batches that are settled, and take the next step to replace the first other one.
@@ -112,7 +126,7 @@ class ReplicaComparison:
         """Return the first offset that is not settled and the reason, or the offset after these batches.
 
         A batch is settled if another replica has the same, or if none has ever reached its offset. That the others no
-        longer have theirs, for example after damage, settles nothing.
+        longer have theirs, for example after a compaction, settles nothing.
         """
         offsets = range(headers[0].base_offset, headers[-1].next_offset)
         answers = {
@@ -120,44 +134,41 @@ class ReplicaComparison:
             for other in self._copies.other_replicas(partition)
         }
         copies = {other: copy for other, copy in answers.items() if copy is not None}
-        unverified = partition.offsets_to_verify
         for place, crc in batch_crcs(partition, headers).items():
             offset = place[0]
-            if any(copy.confirms(place, crc) for copy in copies.values()):
+            if crc.is_compacted or any(copy.confirms(place, crc) for copy in copies.values()):
                 continue
             votes = {other: copy.crcs[place] for other, copy in copies.items() if copy.contradicts(place, crc)}
             if majority := [other for other, vote in votes.items() if list(votes.values()).count(vote) > 1]:
                 intact = [other for other in majority if not copies[other].state.is_damaged]
-                reason = f"nodes {_listed(majority)} have other records there"
-                return offset, await self._copy_again(partition, intact, reason, partition.log.contested_offsets)
+                return offset, await self._copy_again(partition, majority, intact)
             if votes:
                 return offset, f"node {_listed(votes)} has other records there, and no third replica decides. {_CHOOSE}"
-            if offset in unverified and (verified := [other for other in copies if copies[other].can_replace(place)]):
-                reason = f"node {_listed(verified)} has compacted records that a crash has left without checksums"
-                return offset, await self._copy_again(partition, verified, reason)
-            if crc.is_compacted and offset not in unverified:
-                continue
             if silent := answers.keys() - copies.keys():
                 return offset, f"another replica had other records there, and node {_listed(silent)} is silent"
             if any(copy.state.end_offset > offset for copy in copies.values()):
                 return offset, f"another replica had other records there, and no longer has them. {_CHOOSE}"
         return offsets.stop, ""
 
-    async def _copy_again(self, partition: Partition, intact: list[int], reason: str, stray: range = range(0)) -> str:
-        """Hand over to an `intact` replica, or copy its log and keep the `stray` offsets. Returns what is left."""
-        role, registration = partition.role, self._metadata.image.partition(*partition.identity)
+    async def _copy_again(self, partition: Partition, majority: list[int], intact: list[int]) -> str:
+        """Hand over to an `intact` replica of the majority, or copy its log. Returns what is left to do."""
+        role = partition.role
         try:
-            if isinstance(role, LeaderState) and registration is not None and intact:
-                successors = [node_id for node_id in registration.isr if node_id in intact]
-                proposal = replace(registration, isr=(role.node_id, *successors))
-                await self._replicas.request_new_leaders({partition.identity: proposal})
+            if isinstance(role, LeaderState):
+                await self._hand_over(partition, intact)
             elif isinstance(role, FollowerState) and role.leader_id in intact:
-                if stray:
-                    await self._copies.keep_copy(Source(self._copies.node_id), partition, stray)
-                await self._copies.copy_again(partition, reason)
+                await self._copies.keep_copy(Source(self._copies.node_id), partition, partition.log.contested_offsets)
+                await self._copies.copy_again(partition, "two other replicas have other records")
         except OttlaError as error:
-            return f"{reason}, but {error}"
-        return f"{reason}, so this replica will be copied again"
+            return f"nodes {_listed(majority)} have other records there, but {error}"
+        return f"nodes {_listed(majority)} have other records there, so this replica will be copied again"
+
+    async def _hand_over(self, partition: Partition, candidates: list[int]) -> None:
+        """Give up the leadership if one of these replicas is in sync. Otherwise the election would be unclean."""
+        registration = self._metadata.image.partition(*partition.identity)
+        if registration and (successors := [node_id for node_id in registration.isr if node_id in candidates]):
+            proposal = replace(registration, isr=(self._copies.node_id, *successors))
+            await self._replicas.request_new_leaders({partition.identity: proposal})
 
     async def _request_crcs_for_reader(self, node_id: int, partition: Partition, offsets: range) -> ReplicaCopy | None:
         loop = asyncio.get_running_loop()

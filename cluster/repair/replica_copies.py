@@ -87,7 +87,7 @@ def batch_crcs(partition: Partition, headers: Iterable[BatchHeader]) -> BatchCrc
     """Return the CRCs of a replica's batches. A foreign batch may look compacted where compaction has never been."""
     opened = partition.log
     # A download brings compacted batches without a superseding end.
-    is_known = opened.knows_superseding_end and not partition.uses_object_store
+    is_known = opened.knows_superseding_end and not (opened.config.compacts and partition.uses_object_store)
     return crcs_of(headers, opened.superseding_end.end_offset if is_known else math.inf)
 
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.repair.repairs import DamageReport
-from ottla.cluster.repair.replica_comparison import ReplicaComparison
+from ottla.cluster.repair.replica_comparison import ComparisonResult, ReplicaComparison
 from ottla.cluster.repair.replica_copies import read_headers
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -81,6 +81,8 @@ class Scrub:
         self._obstacles: dict[LogKey, str] = {}
         """Why each contested batch is not replaced yet."""
         self._has_contested = asyncio.Event()
+        self._has_replaceable = asyncio.Event()
+        """A read has failed at a replaceable batch, so the next comparison is urgent."""
         self._save_lock = asyncio.Lock()
         self._config = config
         self._clock = clock
@@ -130,13 +132,13 @@ class Scrub:
             if (partition := self._partition(key)) is not None:
                 yield DamageReport(partition, partition.log.contested_offsets, False, self._obstacles.get(key, ""))
 
-    async def compare_for_read(self, partition: Partition, headers: Sequence[BatchHeader]) -> None:
+    async def compare_for_read(self, partition: Partition, headers: Sequence[BatchHeader]) -> bool:
         """Compare the unverified batches of a read, which waits meanwhile. If no replica answers, it gets them."""
-        await self._compare(partition, headers, has_reader=True)
+        return not (await self._compare(partition, headers, has_reader=True)).verified_replicas
 
-    async def compare_for_search(self, partition: Partition) -> None:
+    async def compare_for_search(self, partition: Partition) -> bool:
         """Compare all unverified batches at once, as far as other replicas answer. Raises the errors of a read."""
-        await self._compare_log(partition, has_reader=True)
+        return not await self._compare_log(partition, has_reader=True)
 
     async def run_scrubs(self) -> None:
         """Scrub at the configured interval and on request, and resolve contested batches, until cancelled."""
@@ -162,44 +164,49 @@ class Scrub:
         await self._unfenced.wait()
         pause_s = 0.0
         while self._unverified():
-            await asyncio.sleep(pause_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await self._has_replaceable.wait()
+            self._has_replaceable.clear()
             partitions = filter(None, map(self._partition, self._unverified()))
             # The compaction of these logs waits, and that of the other replicas may change the batches meanwhile.
             await self._compare_logs(sorted(partitions, key=lambda partition: not partition.log.config.compacts))
-            pause_s = min(pause_s + RETRY_S, IDLE_S)
             await self._save()
+            await asyncio.sleep(RETRY_S)
+            pause_s = min(pause_s + RETRY_S, IDLE_S)
 
     async def _compare_logs(self, partitions: list[Partition]) -> None:
         for partition in partitions:
             try:
                 async for read_bytes in partition.log.repair.add_checksums(RESERVE_BYTES):
                     await asyncio.sleep(self._allowed_s(read_bytes))
-                await self._compare_log(partition)
+                if verified_replicas := await self._compare_log(partition):
+                    await self._comparison.replace_unverified(partition, verified_replicas)
             except OttlaError as error:
                 self._lines.write(
                     logging.WARNING, "a log is compared later", partition=partition.name, error=str(error)
                 )
 
-    async def _compare_log(self, partition: Partition, *, has_reader: bool = False) -> None:
-        """Compare the unverified batches, as far as the other replicas answer. Raises the errors of a read."""
+    async def _compare_log(self, partition: Partition, *, has_reader: bool = False) -> list[int]:
+        """Compare the unverified batches, as far as the other replicas answer. Raises the errors of a read.
+
+        It ends at a replaceable batch, and returns the replicas that have compacted that.
+        """
         opened = partition.log
         while self._comparison.has_other_replicas(partition):
-            start, stop = (
-                max(opened.unverified_offsets.start, opened.local_start_offset),
-                opened.unverified_offsets.stop,
-            )
-            if start >= min(stop, opened.log_end_offset):
+            offsets = opened.unverified_offsets
+            if (start := max(offsets.start, opened.local_start_offset)) >= min(offsets.stop, opened.log_end_offset):
                 break
-            opened.unverified_offsets = range(start, stop)
             headers = await read_headers(opened, start)
-            # A contested batch stays unverified, which lets a verified log replace it.
-            if not await self._compare(partition, headers, has_reader=has_reader) or opened.contested_offsets:
-                return
+            result = await self._compare(partition, headers, has_reader=has_reader)
+            if not result.is_complete:
+                return result.verified_replicas
             # A search may have got further meanwhile.
-            if opened.unverified_offsets == range(start, stop):
-                opened.unverified_offsets = range(headers[-1].next_offset if headers else stop, stop) or range(0)
+            if opened.unverified_offsets == offsets:
+                opened.unverified_offsets = range(headers[-1].next_offset, offsets.stop) if headers else range(0)
             await asyncio.sleep(0 if has_reader else self._allowed_s(sum(header.size for header in headers)))
         opened.unverified_offsets = range(0)
+        return []
 
     async def _resolve_contested(self) -> None:
         while self._contested() or await self._has_contested.wait():
@@ -256,7 +263,7 @@ class Scrub:
                 self.position = replace(self.position, skipped_logs=skipped_before + 1)
 
         async def on_part(read_bytes: int, headers: list[BatchHeader]) -> None:
-            if (partition := self._partition(key)) is None or not await self._compare(partition, headers):
+            if (partition := self._partition(key)) is None or not (await self._compare(partition, headers)).is_complete:
                 skip("it is read but not compared, because another replica is silent")
             await self._pace(read_bytes)
 
@@ -278,17 +285,18 @@ class Scrub:
             if self._clock.now_ms() - self._saved_ms >= SAVE_EVERY_MS:
                 await self._save()
 
-    async def _compare(self, partition: Partition, headers: Sequence[BatchHeader], *, has_reader: bool = False) -> bool:
-        """Note the contested batches among these, and return whether the comparison is complete."""
-        offsets, is_contradicted, is_complete = await self._comparison.compare(
-            partition, headers, has_reader=has_reader
-        )
-        if is_contradicted:
+    async def _compare(
+        self, partition: Partition, headers: Sequence[BatchHeader], *, has_reader: bool = False
+    ) -> ComparisonResult:
+        """Compare batches, and note the contested ones."""
+        result = await self._comparison.compare(partition, headers, has_reader=has_reader)
+        if offsets := result.contested:
             self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
-        if offsets:
             partition.log.contested_offsets = _covering(partition.log.contested_offsets, offsets)
             self._has_contested.set()
-        return is_complete
+        if result.verified_replicas and has_reader:
+            self._has_replaceable.set()
+        return result
 
     def _allowed_s(self, read_bytes: int) -> float:
         bytes_per_s: int = self._config.value("log.scrub.max.bytes.per.second")

@@ -43,12 +43,15 @@ class TopicIdPartition(NamedTuple):
 
 
 class Comparison(Protocol):
-    """Compares unverified batches with the other replicas, and adds any difference to `contested_offsets`."""
+    """Compares unverified batches with the other replicas, and adds any difference to `contested_offsets`.
 
-    async def compare_for_read(self, partition: "Partition", headers: Sequence[BatchHeader]) -> None:
+    The result is False if only another replica, which has compacted them, is known to be right there.
+    """
+
+    async def compare_for_read(self, partition: "Partition", headers: Sequence[BatchHeader]) -> bool:
         """Compare these batches."""
 
-    async def compare_for_search(self, partition: "Partition") -> None:
+    async def compare_for_search(self, partition: "Partition") -> bool:
         """Compare all of them."""
 
 
@@ -308,8 +311,14 @@ class Partition:
 
     @property
     def offsets_to_verify(self) -> range:
-        """The unverified offsets that compaction and searches wait for. Release 0.1.0 would never confirm them."""
-        return self.log.unverified_offsets if self.log.config.metadata_level > LEVEL_OF_0_1_0 else range(0)
+        """The unverified offsets that compaction and searches wait for.
+
+        Release 0.1.0 would never confirm them. Its logs are unverified as a whole, also where it has compacted them.
+        """
+        log = self.log
+        if log.config.metadata_level <= LEVEL_OF_0_1_0:
+            return range(0)
+        return range(max(log.unverified_offsets.start, log.compacted_offset), log.unverified_offsets.stop)
 
     @property
     def is_damaged(self) -> bool:
@@ -486,11 +495,17 @@ class Partition:
     async def prepare_search(self) -> None:
         """Compare the unverified batches, because any batch can decide a search by time.
 
-        Raises SegmentDamagedError if a batch is contested, and the errors of a read.
+        Raises SegmentDamagedError if a batch is contested or will be replaced, and the errors of a read.
         """
-        if self.offsets_to_verify:
-            await self.comparison.compare_for_search(self)
+        if self.offsets_to_verify and not await self.comparison.compare_for_search(self):
+            raise self._replaceable_error()
         self._require_uncontested()
+
+    def _replaceable_error(self) -> SegmentDamagedError:
+        return SegmentDamagedError(
+            f"node {self._node_id} cannot verify its records of {self.name} after a crash, because the other replicas "
+            "have compacted them: try again, one of these takes over"
+        )
 
     def _require_uncontested(self) -> None:
         if contested := self.log.contested_offsets:
@@ -502,7 +517,7 @@ class Partition:
     def _uncontested(self, batches: memoryview, reads: DiskReads) -> memoryview:
         """Return the batches before the first contested one. Unverified ones are compared first.
 
-        Raises SegmentDamagedError if the first batch is contested, NotCachedError.
+        Raises SegmentDamagedError if the first batch is contested or any will be replaced, NotCachedError.
         """
         unverified, contested = list[BatchHeader](), self.log.contested_offsets
         for position, header in iter_headers(batches):
@@ -515,7 +530,8 @@ class Partition:
                 unverified.append(header)
         if unverified:
             key = self, unverified[0].base_offset, unverified[-1].next_offset
-            reads.require_finished(key, partial(self.comparison.compare_for_read, self, unverified))
+            if not reads.is_allowed(key, partial(self.comparison.compare_for_read, self, unverified)):
+                raise self._replaceable_error()
         return batches
 
     def flushed(self) -> None:

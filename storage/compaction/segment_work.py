@@ -120,6 +120,9 @@ class Copying:
 def _rewritten(source: SourceBatch, rules: Rules) -> Steps[bytes | None]:
     """Return what remains of a batch. An unreadable batch stays unchanged."""
     _, header, batch, is_obsolete = source
+    if header.base_offset >= rules.latest.end_offset:
+        # Beyond the superseding end, all replicas must have the same batches.
+        return batch
     if is_obsolete and header.is_marker:
         return (yield from expire_marker(header, batch, rules))
     if is_obsolete:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Collection
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from msgspec.structs import replace
@@ -13,6 +13,7 @@ from ottla.cluster.repair.copy_rules import crcs_of
 from ottla.cluster.repair.replica_comparison import READER_WAIT_S
 from ottla.cluster.repair.replica_copies import ReadReplica, ReplicaCopies
 from ottla.cluster.repair.scrub import Scrub
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import ElectLeaders
@@ -23,7 +24,7 @@ from ottla.storage import log_checkpoint
 from ottla.storage.errors import SegmentDamagedError
 from ottla.storage.log_maintenance import COMPACTED_CHECKPOINT_MS
 from tests.simulation.brokers import TOPIC, connect_clients
-from tests.simulation.object_storage.backed_up import LIMIT_S
+from tests.simulation.object_storage.backed_up import LIMIT_S, URL
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.test_damaged_logs import NODES, RECORDS, broker_of, flip, until_equal
 from tests.storage.batches import batch, state_of, values_of
@@ -56,6 +57,13 @@ async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int, absen
         if node.node_id not in absent:
             node.start()
     await until(lambda: len(cluster.brokers()) == len(cluster.nodes) - len(absent), LIMIT_S, "the start")
+
+
+async def forget_checksums(cluster: ReplicatedTopic, node_id: int) -> None:
+    disk, folder = cluster.node(node_id).disk, f"{TOPIC}-0"
+    saved = log_checkpoint.load(disk, folder)
+    assert saved is not None
+    await log_checkpoint.save(disk, folder, replace(saved, crc_sums={}, fingerprints={}))
 
 
 @pytest.fixture
@@ -152,42 +160,131 @@ async def test_a_repair_copies_no_contested_batch() -> None:
         assert await cluster.read() == RECORDS
 
 
-async def test_a_batch_stays_contested_when_the_other_replica_no_longer_has_its_own() -> None:
+@pytest.mark.parametrize("change", ["compaction", "damage"])
+async def test_a_batch_stays_contested_when_the_other_replica_no_longer_has_its_own(change: str) -> None:
     async with replicated_topic((2, 1), COMPACTED) as cluster:
         await cluster.fill(range(30))
         await cluster.node(1).kill()
         misdirect(cluster, 1)
         cluster.node(1).start()
         await until(lambda: contested_logs(cluster) == 1, LIMIT_S, "the comparison")
-        flip(cluster, 2, 5)
+        if change == "damage":
+            flip(cluster, 2, 5)
+        else:
+            await cluster.configure({"segment.ms": "1000"})
+            await until(lambda: cluster.replica_on(2).log.compacted_offset == 30, LIMIT_S, "the compaction")
         await asyncio.sleep(30)
         assert cluster.replica_on(1).log.contested_offsets == range(10, 12)
         assert any("had other records there" in problem for problem in await problems_after_a_scrub(cluster, 10))
 
 
-@pytest.mark.parametrize(("replicas", "is_contested_first"), [((2, 1), False), ((2, 1), True), ((2, 1, 3), False)])
+async def compact_during_a_crash_of_node_1(cluster: ReplicatedTopic) -> None:
+    await cluster.fill(range(30))
+    await cluster.node(1).kill()
+    misdirect(cluster, 1)
+    await cluster.configure({"segment.ms": "1000"})
+    others = [cluster.replica_on(node_id).log for node_id in cluster.registration.replicas if node_id != 1]
+    await until(lambda: all(log.compacted_offset == 30 for log in others), LIMIT_S, "the compaction")
+    await cluster.configure({"min.compaction.lag.ms": "3600000", "segment.ms": "3600000"})
+
+
+async def until_node_1_has_the_compacted_log(cluster: ReplicatedTopic) -> None:
+    partitions = broker_of(cluster, 1).replicas.partitions.values()
+    await until(lambda: any(values_of(replica.log) == [b"29"] for replica in partitions), LIMIT_S, "the copy")
+
+
+@pytest.mark.parametrize("replicas", [(2, 1), (2, 1, 3)])
 async def test_a_replica_is_copied_again_if_the_others_have_compacted_its_unverified_batches(
-    replicas: tuple[int, ...], is_contested_first: bool
+    replicas: tuple[int, ...],
 ) -> None:
     async with replicated_topic(replicas, COMPACTED) as cluster:
-        await cluster.fill(range(30))
-        await cluster.node(1).kill()
-        misdirect(cluster, 1)
-        if is_contested_first:
-            await cluster.start(1)
-            await until(lambda: contested_logs(cluster) == 1, LIMIT_S, "the comparison")
-        await cluster.configure({"segment.ms": "1000"})
-        others = [cluster.replica_on(node_id).log for node_id in replicas if node_id != 1]
-        await until(lambda: all(log.compacted_offset == 30 for log in others), LIMIT_S, "the compaction")
-        await cluster.configure({"min.compaction.lag.ms": "3600000"})
-        if not is_contested_first:
-            await cluster.start(1)
-        partitions = broker_of(cluster, 1).replicas.partitions.values()
-        await until(lambda: any(len(values_of(replica.log)) == 1 for replica in partitions), LIMIT_S, "the copy")
+        await compact_during_a_crash_of_node_1(cluster)
+        await cluster.start(1)
+        await until_node_1_has_the_compacted_log(cluster)
         await lead_with(cluster, *sorted(replicas))
         assert await cluster.read() == {29: "29"}
         assert await problems_after_a_scrub(cluster) == []
         assert await broker_of(cluster, 1).replicas.stray_logs.all() == []
+
+
+async def test_a_replica_that_is_damaged_elsewhere_replaces_the_batches_after_its_repair() -> None:
+    async with replicated_topic((2, 1), COMPACTED) as cluster:
+        await compact_during_a_crash_of_node_1(cluster)
+        damaged = cluster.replica_on(2)
+        with patch.object(Partition, "is_damaged", property(lambda replica: replica is damaged)):
+            await cluster.start(1)
+            await asyncio.sleep(10)
+        await until_node_1_has_the_compacted_log(cluster)
+
+
+async def test_replaceable_batches_stay_in_the_isr_while_a_replica_is_away_but_are_not_read() -> None:
+    async with replicated_topic((2, 1, 3, 4), COMPACTED, nodes=4) as cluster:
+        await compact_during_a_crash_of_node_1(cluster)
+        await cluster.kill(4)
+        await cluster.start(1)
+        await cluster.until_in_sync(1, 2, 3)
+        await asyncio.sleep(100)
+        assert (cluster.replica_on(1).offsets_to_verify.stop, contested_logs(cluster)) == (30, 0)
+        await cluster.change_assignment(1, 2, 3, 4)
+        await cluster.change(ElectLeaders(partitions=((TOPIC, 0),)))
+        async with asyncio.timeout(5):
+            assert await cluster.read() == {29: "29"}
+        await cluster.start(4)
+        await until_node_1_has_the_compacted_log(cluster)
+
+
+async def test_a_leader_with_replaceable_batches_leads_until_the_other_replica_is_in_sync() -> None:
+    configs = COMPACTED | {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
+    async with replicated_topic((2, 1), configs) as cluster:
+        await compact_during_a_crash_of_node_1(cluster)
+        await cluster.node(2).kill()
+        await cluster.start(1)
+        await cluster.until_in_sync(1)
+        await cluster.configure({"follower.replication.throttled.replicas": "*"})
+        await cluster.configure({"follower.replication.throttled.rate": "20000"}, None)
+        for number in range(30):
+            await cluster.write("v" * 100_000, key=str(number))
+        leader_epoch = cluster.registration.leader_epoch
+        await cluster.start(2)
+        await asyncio.sleep(20)
+        assert (cluster.registration.isr, cluster.registration.leader_epoch) == ((1,), leader_epoch)
+        with pytest.raises(SegmentDamagedError, match="cannot verify"):
+            await cluster.fetch_once(10)
+        await cluster.node(2).kill()
+        assert (await cluster.fetch_once(12)).batches
+
+
+async def test_logs_that_the_first_release_has_compacted_are_not_copied_again() -> None:
+    async with replicated_topic(NODES, COMPACTED | {"segment.ms": "1000"}) as cluster:
+        for node in cluster.nodes:
+            # Each gives the tombstone another delete horizon.
+            node.clock_off_ms = 3 * node.node_id
+        await cluster.write(None)
+        await until(lambda: all(cluster.replica_on(node).log.compacted_offset for node in NODES), LIMIT_S, "compaction")
+        for node in cluster.nodes:
+            await node.leave()
+            await forget_checksums(cluster, node.node_id)
+        with patch.object(ReplicaCopies, "copy_again", side_effect=AssertionError("the log is copied again")):
+            await cluster.start(*NODES)
+            await cluster.until_in_sync()
+            logs = [cluster.replica_on(node_id).log for node_id in NODES]
+            await until(lambda: not any(log.unverified_offsets for log in logs), LIMIT_S, "the comparison")
+
+
+async def test_replicas_do_not_differ_where_a_compaction_has_had_no_room_for_more_keys() -> None:
+    with patch("ottla.storage.compaction.latest_offsets.KEYS_MAX", 7):
+        async with replicated_topic((1, 2), COMPACTED) as cluster:
+            cluster.node(2).clock_off_ms = 3
+            for number in range(10):
+                await cluster.write(number, key=str(number))
+            await cluster.write(None)
+            await cluster.configure({"segment.ms": "1000"})
+            await until(
+                lambda: all(cluster.replica_on(node).log.compacted_offset == 11 for node in (1, 2)),
+                LIMIT_S,
+                "compaction",
+            )
+            assert await problems_after_a_scrub(cluster, 10) == []
 
 
 async def test_a_busy_compacted_log_has_few_unverified_batches() -> None:
@@ -214,9 +311,12 @@ async def test_compaction_waits_for_the_comparison() -> None:
         await until(lambda: cluster.replica().log.compacted_offset == 30, LIMIT_S, "the compaction")
 
 
+@pytest.mark.parametrize("is_backed_up", [False, True])
 @pytest.mark.parametrize("replicas", [(1, 2), NODES])
-async def test_a_foreign_batch_that_looks_compacted_is_compared(replicas: tuple[int, ...]) -> None:
-    async with replicated_topic(replicas, COMPACTED) as cluster:
+async def test_a_foreign_batch_that_looks_compacted_is_compared(replicas: tuple[int, ...], is_backed_up: bool) -> None:
+    async with replicated_topic(replicas, {} if is_backed_up else COMPACTED) as cluster:
+        if is_backed_up:
+            await cluster.configure({"remote.storage.url": URL}, None)
         await cluster.fill(range(30))
         for node in cluster.nodes:
             await node.kill()
@@ -309,11 +409,8 @@ async def test_segments_of_the_first_release_get_checksums() -> None:
         state_of(cluster.replica().log).roll(cluster.wall_ms())
         await cluster.node(1).leave()
         # Release 0.1.0 writes neither.
-        disk, folder = cluster.node(1).disk, f"{TOPIC}-0"
-        await disk.remove(cluster.segment_paths(1)[0].replace(".log", ".crcindex"))
-        saved = log_checkpoint.load(disk, folder)
-        assert saved is not None
-        await log_checkpoint.save(disk, folder, replace(saved, crc_sums={}, fingerprints={}))
+        await cluster.node(1).disk.remove(cluster.segment_paths(1)[0].replace(".log", ".crcindex"))
+        await forget_checksums(cluster, 1)
         cluster.node(1).start()
         await cluster.until_in_sync()
         await until(lambda: not cluster.replica().log.unverified_offsets, LIMIT_S, "the comparison")
