@@ -1,6 +1,7 @@
 """The unfinished records of one key, in the order in which they are handled."""
 
 from enum import Enum
+from itertools import islice
 
 import msgspec
 
@@ -86,6 +87,15 @@ class KeyQueue(msgspec.Struct, eq=False):
     def key(self) -> bytes | None:
         """The key, or None for a record without one."""
         return self.name if isinstance(self.name, bytes) else None
+
+    @property
+    def has_earlier_record_here(self) -> bool:
+        """Whether a record before the last one is only in memory. The last one must not reach the retry log first."""
+        for item in islice(reversed(self.items), 1, None):
+            # A redriven record is in the retry log even if earlier ones are not.
+            if item.stage is HERE or item.dead_letter == FROM_SOURCE:
+                return item.stage is HERE
+        return False
 
     def insert(self, item: PendingRecord) -> None:
         """Insert a record by its offset, but after records that run or are being written."""

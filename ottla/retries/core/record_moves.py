@@ -58,7 +58,7 @@ class RecordMoves:
         queue = item.queue
         if queue.follows is not None and queue.follows is AfterDeadLetter.CLOSED:
             self.schedule(queue)
-        elif queue.in_retry_log and (len(queue.items) == 1 or queue.items[-2].stage is not HERE):
+        elif queue.in_retry_log and not queue.has_earlier_record_here:
             self._writes.store_for_retry(item)
         elif len(queue.items) == 1:
             self._scheduler.schedule(queue)

@@ -107,6 +107,19 @@ def begun(engine: RetryEngine, now_ms: int) -> list[HandlerCall]:
     return list(iter(lambda: engine.begin_call(now_ms), None))
 
 
+@pytest.mark.parametrize("redriven_offset", [0, 15])
+def test_a_redrive_lets_no_record_reach_the_retry_log_before_a_running_one_of_its_key(redriven_offset: int) -> None:
+    """The next owner would take the running record for finished."""
+    engine = RetryEngine(RETRY, RetryLogState(), 10, "")
+    engine.fetched([(10, b"a", 0)])
+    assert len(begun(engine, 0)) == 1
+    engine.redriven(b"a", Redrive([RedrivenRecord(redriven_offset, 0, 0)]))
+    engine.fetched([(17, b"a", 0)])
+    assert engine.take() == []
+    engine.failed(10, Failure(False), 0)
+    assert [action.offset for action in engine.take() if isinstance(action, StoreForRetry)] == [10, 17]
+
+
 def test_a_crash_repeats_no_committed_record() -> None:
     engine = RetryEngine(RETRY, RetryLogState(), 0, "")
     records = [(offset, b"%d" % offset, 0) for offset in range(10)]
