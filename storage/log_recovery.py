@@ -35,6 +35,8 @@ from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName, resolve
 from ottla.storage.work_steps import run_steps
 
+_NO_BATCH_HAS_THIS_EPOCH = 1 << 32
+
 
 class RecoveredLog(NamedTuple):
     """An opened log."""
@@ -69,6 +71,8 @@ class _Recovery(msgspec.Struct):
     append. Otherwise the next start might find the dropped bytes and take them for a continuation.
     """
     notes: list[str] = msgspec.field(default_factory=list)
+    out_of_order: set[int] = msgspec.field(default_factory=set)
+    """The last offsets of batches whose epoch contradicts that of their neighbour in another segment."""
 
     @property
     def checkpoint_holds(self) -> bool:
@@ -79,7 +83,9 @@ class _Recovery(msgspec.Struct):
         """Return the leader epoch of an offset if the checkpoint knows it, otherwise -1."""
         incomplete_from = None if self.saved is None else self.saved.incomplete_from
         is_known = offset < self.recovery_point and (incomplete_from is None or offset < incomplete_from)
-        return self.epochs.epoch_at(offset) if is_known else UNDEFINED_EPOCH
+        if is_known:
+            return self.epochs.epoch_at(offset)
+        return _NO_BATCH_HAS_THIS_EPOCH if offset in self.out_of_order else UNDEFINED_EPOCH
 
     def is_unsynced_hole(self, segment: Segment, damaged: DamagedRange) -> bool:
         """Return whether a power cut explains damaged bytes. Raises OSError."""
@@ -277,6 +283,9 @@ def _open_segments(run: _Recovery, live: list[SegmentName], *, clean: bool) -> l
         segment = run.files.open(name, run.config.index_interval_bytes)
         segments.append(segment)
         tail = _load(run, segment, following, clean=clean)
+        if index and _note_epochs_out_of_order(run, segments[-2], segment):
+            _load(run, segments[-2], name, clean=clean)
+            tail = _load(run, segment, following, clean=clean)
         if following is not None and segment.end_offset == following.base_offset:
             if segment.has_side_files:
                 segment.release_indexes()
@@ -331,6 +340,24 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
             run.now_ms if segment.damage else append_times.last_append_after_rescan(segment, saved, run.now_ms)
         )
     return tail
+
+
+def _note_epochs_out_of_order(run: _Recovery, previous: Segment, segment: Segment) -> bool:
+    """Return whether the epoch falls from one segment to the next. Either of the two batches may be the damaged one."""
+    if not previous.size or not segment.size or run.epoch_at(segment.base_offset) != UNDEFINED_EPOCH:
+        return False
+    try:
+        *_, last = previous.batches(previous.end_offset - 1)
+        first = next(segment.batches(segment.base_offset))
+    except SegmentDamagedError:
+        # The segment was not read so far. The first read of it reports the damage.
+        return False
+    if isinstance(last, DamagedRange) or isinstance(first, DamagedRange):
+        return False
+    if first.header.partition_leader_epoch >= last.header.partition_leader_epoch:
+        return False
+    run.out_of_order |= {last.header.last_offset, first.header.last_offset}
+    return True
 
 
 def _has_longer_index(segment: Segment, indexes: index_files.SavedIndexes | None) -> bool:

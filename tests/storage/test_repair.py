@@ -142,6 +142,19 @@ async def test_producers_transactions_and_epochs_are_right_after_a_repair(seed: 
     assert_equal(log, intact)
 
 
+@pytest.mark.parametrize("restarts", [1, 2])
+@pytest.mark.parametrize(("offset", "epoch"), [(4, 3), (4, 1 << 29), (5, 0), (9, 4), (10, 1)])
+async def test_the_order_of_epochs_is_checked_across_segments(offset: int, epoch: int, restarts: int) -> None:
+    intact, log = await plain_log(checkpoint=False), await plain_log(checkpoint=False)
+    disk_of(log).patch(log.segments[offset // 5].path, offset % 5 * SIZE + 12, epoch.to_bytes(4))
+    for _ in range(restarts):
+        log = restart(log)
+        assert offset in unreadable_offsets(log, intact)
+        await log.checkpoint()
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
 async def test_a_start_that_could_not_replay_all_batches_decides_nothing_about_producers() -> None:
     intact, log = await plain_log(checkpoint=False), await plain_log(checkpoint=False)
     disk_of(log).flip_bit(log.segments[1].path, SIZE + 65)
