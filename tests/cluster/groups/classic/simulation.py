@@ -376,6 +376,8 @@ class Simulation:
         self.faults = False
         for each in self.consumers:
             self.start(each)
+        # A pause that has begun may still end a session.
+        self.run(max(consumer.paused_until_ms for consumer in self.consumers) - self.now_ms)
         end = self.now_ms + QUIET_MS
         while not self._settled():
             assert self.now_ms < end, f"the group does not settle: {self._state()}"

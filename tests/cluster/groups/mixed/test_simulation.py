@@ -9,7 +9,9 @@ from tests.cluster.groups.mixed.harness import REBALANCE_MS
 from tests.cluster.groups.mixed.simulation import BridgeSimulation
 from tests.support.seeds import seeds
 
-SEEDS_A_CHUNK = 10
+SEEDS_MIN, SEEDS_MAX = 10, 50
+ENOUGH = Counter({"classic to new": 10, "new to classic": 5, "classic among new": 500})
+"""A chunk continues with further seeds until it has seen so much."""
 # Time to wait for a member whose join response was lost, to notice dead members, and to move partitions twice.
 QUIET_MS = 3 * REBALANCE_MS + 5 * SESSION_MS
 
@@ -30,10 +32,11 @@ def simulate(seed: int) -> BridgeSimulation:
 @pytest.mark.parametrize("chunk", seeds(4))
 def test_no_partition_has_two_readers_and_all_are_read_in_the_end(chunk: int) -> None:
     seen: Counter[str] = Counter()
-    for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):
+    for count, seed in enumerate(range(chunk * SEEDS_MAX, (chunk + 1) * SEEDS_MAX), 1):
         seen += simulate(seed).seen
-    for what, least in (("classic to new", 10), ("new to classic", 5), ("classic among new", 500)):
-        assert seen[what] >= least, f"{what} came about too rarely to say anything: {seen}"
+        if count >= SEEDS_MIN and seen >= ENOUGH:
+            return
+    pytest.fail(f"{ENOUGH - seen} came about too rarely to say anything: {seen}")
 
 
 def test_equal_seeds_make_equal_histories() -> None:
