@@ -201,7 +201,7 @@ class KeyScheduler:
             return None
         for item in queue.items:
             if not item.moves:
-                return item
+                return None if item.given_up else item
             # A record whose attempt is still being logged has not been called yet.
             if not self._limits.together or not item.called or item.stage is not HERE:
                 return None

@@ -1,5 +1,7 @@
 """Moves records between the source, the retry log and the dead letters, so that each key keeps its order."""
 
+from itertools import takewhile
+
 from ottla.retries.core.attempts import NOT_YET, UNTRIED
 from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, AfterDeadLetter, KeyQueue, PendingRecord
 from ottla.retries.core.key_scheduler import NEVER_MS, KeyScheduler
@@ -87,6 +89,8 @@ class RecordMoves:
             return
         if queue.follows is AfterDeadLetter.CLOSED:
             for item in queue.items:
+                if item.runs and item.stage is HERE:
+                    break
                 if not item.moves:
                     self._writes.send_to_dead_letters(item, follows=True)
             return
@@ -123,8 +127,10 @@ class RecordMoves:
     # Dead letters.
 
     def give_up(self, item: PendingRecord) -> None:
-        """Make a record a dead letter."""
-        if self._after is AfterExhaustion.BLOCK and item.stage is HERE:
+        """Make a record a dead letter. It must not overtake its key's earlier records: see `RetryLogState.is_over`."""
+        earlier = takewhile(lambda other: other is not item, item.queue.items)
+        overtakes = any(other.stage is HERE and not other.leaves for other in earlier)
+        if item.stage is HERE and (overtakes or self._after is AfterExhaustion.BLOCK):
             item.given_up = True
             item.queue.in_retry_log = True
             self.settle(item.queue)

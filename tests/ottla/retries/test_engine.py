@@ -5,7 +5,7 @@ from copy import copy
 import pytest
 
 from ottla.retries.core import retry_summary
-from ottla.retries.core.actions import HandlerCall, SendToDeadLetters, StoreAttempt, StoreForRetry
+from ottla.retries.core.actions import HandlerCall, ResolveRetry, SendToDeadLetters, StoreAttempt, StoreForRetry
 from ottla.retries.core.attempts import RUNNING, UNTRIED, Attempts
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.finished_offsets import decode, encode
@@ -118,6 +118,50 @@ def test_a_redrive_lets_no_record_reach_the_retry_log_before_a_running_one_of_it
     assert engine.take() == []
     engine.failed(10, Failure(False), 0)
     assert [action.offset for action in engine.take() if isinstance(action, StoreForRetry)] == [10, 17]
+
+
+def write_all(engine: RetryEngine, state: RetryLogState) -> list[int]:
+    """Carry out the engine's actions, apply its resolutions to `state`, and return the new dead letters."""
+    dead_letters = []
+    while actions := engine.take():
+        for action in actions:
+            if isinstance(action, ResolveRetry):
+                mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, action.offset, action.dead_letter, how=action.how)
+                state.read(0, action.key, mark)
+            elif isinstance(action, SendToDeadLetters):
+                dead_letters.append(action.offset)
+            engine.written(action, 0)
+    return dead_letters
+
+
+@pytest.mark.parametrize("after", [AfterExhaustion.SKIP, AfterExhaustion.FOLLOW])
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_dead_letter_of_a_batch_waits_for_the_earlier_records_of_its_key(after: AfterExhaustion, fails: bool) -> None:
+    retry, state = copy(RETRY), RetryLogState()
+    retry.after_exhaustion = after
+    engine = RetryEngine(retry, RetryLogState(), 10, "", HandlerLimits(together=True))
+    engine.fetched([(10, b"a", 0), (11, b"a", 0)])
+    assert len(begun(engine, 0)) == 2
+    engine.failed(11, Failure(non_retryable=True), 0)
+    assert (write_all(engine, state), begun(engine, 0), state.is_over(10, b"a")) == ([], [], False)
+    if fails:
+        engine.failed(10, Failure(non_retryable=False), 0)
+    else:
+        engine.succeeded(10)
+    assert 11 in write_all(engine, state)
+
+
+def test_the_records_of_a_closed_key_wait_for_the_one_that_runs() -> None:
+    retry, state = copy(RETRY), RetryLogState()
+    retry.after_exhaustion = AfterExhaustion.FOLLOW
+    engine = RetryEngine(retry, RetryLogState(), 10, "")
+    engine.fetched([(10, b"a", 0), (11, b"a", 0)])
+    assert len(begun(engine, 0)) == 1
+    engine.redriven(b"a", Redrive([RedrivenRecord(5, 0, 0)]))
+    engine.redriven(b"a", Redrive(given_up=[5]))
+    assert (write_all(engine, state), state.is_over(10, b"a")) == ([5], False)
+    engine.succeeded(10)
+    assert write_all(engine, state) == [11]
 
 
 def test_a_crash_repeats_no_committed_record() -> None:
