@@ -56,12 +56,6 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
     unverified: tuple[int, int] = (0, 0)
     """The start and end of the offsets that neither saved checksums nor another replica have confirmed."""
 
-    def has_reached(self, offset: int, leader_epoch: int) -> bool:
-        """Return whether the log has this offset in this leader epoch. Compaction may have removed its record."""
-        return (
-            self.start_offset <= offset < self.end_offset and LeaderEpochs(self.epochs).epoch_at(offset) == leader_epoch
-        )
-
 
 class ReplicaCopy(Struct, frozen=True):
     """A replica's answer for the offsets from the requested one up to `next_offset`."""
@@ -86,10 +80,17 @@ class ReplicaCopy(Struct, frozen=True):
         """Return whether `crcs` has the same batch."""
         return place in self.crcs and self.crcs[place].crc == own.crc
 
+    def may_have_compacted(self, place: tuple[int, int]) -> bool:
+        """Return whether the log has this offset in this leader epoch, perhaps with another batch or with none."""
+        state, (offset, leader_epoch) = self.state, place
+        is_present = state.start_offset <= offset < state.end_offset
+        is_same_history = is_present and LeaderEpochs(state.epochs).epoch_at(offset) == leader_epoch
+        return is_same_history and (place in self.crcs or offset < state.superseding_offset)
+
     def has_verified(self, place: tuple[int, int]) -> bool:
         """Return whether the log is known to be right at this offset and leader epoch, with or without a batch."""
         is_trusted = not self.is_damaged and not self.state.is_damaged and place[0] not in range(*self.state.unverified)
-        return is_trusted and self.state.has_reached(*place)
+        return is_trusted and self.may_have_compacted(place)
 
 
 class Verdict(Enum):

@@ -38,6 +38,7 @@ READER_WAIT_S = 5.0
 SILENT_S = 30.0
 """Afterwards no read asks that node for this long. Otherwise it would delay every one of them."""
 FENCED_POLL_S = 0.1
+_REPLACEABLE = "other replicas have compacted records that a crash has left without checksums"
 _CHOOSE = "Compare the copies with `ottla kafka-dump-log`, and keep only the right one with `ottla topics reassign`"
 
 
@@ -83,22 +84,30 @@ class ReplicaComparison:
         }
         contested = [header for header in headers if header.base_offset in base_offsets]
         unconfirmed = [place for place in own if place[0] in unverified and place[0] not in base_offsets]
-        may_be_replaced = any(copy.state.has_reached(*place) for place in unconfirmed for copy in copies.values())
+        verified = [node_id for node_id, copy in copies.items() if any(map(copy.has_verified, unconfirmed))]
+        # Two unverified logs must not wait for each other, so only the one with the whole batch does.
+        may_be_replaced = verified or any(
+            copy.may_have_compacted(place) and (copy.state.is_damaged or not own[place].is_compacted)
+            for place in unconfirmed
+            for copy in copies.values()
+        )
         return ComparisonResult(
             range(contested[0].base_offset, contested[-1].next_offset) if contested else range(0),
             is_complete=not may_be_replaced and (not own or len(copies) == len(answers)),
-            verified_replicas=[node_id for node_id, copy in copies.items() if any(map(copy.has_verified, unconfirmed))],
+            verified_replicas=verified,
         )
 
-    async def replace_unverified(self, partition: Partition, verified_replicas: list[int]) -> None:
-        """Take the next step to replace a log that has a replaceable batch. Raises OttlaError."""
+    async def replace_unverified(self, partition: Partition, verified_replicas: list[int]) -> str:
+        """Take the next step to replace a log with a replaceable batch, and return any obstacle. Raises OttlaError."""
         role, registration = partition.role, self._metadata.image.partition(*partition.identity)
-        # An absent replica may still confirm the batch, and the ISR may need this one until then.
-        others_are_in_sync = registration and set(self._copies.other_replicas(partition)) <= set(registration.isr)
         if isinstance(role, LeaderState):
             await self._hand_over(partition, verified_replicas)
-        elif role.leader_id in verified_replicas and others_are_in_sync:
-            await self._copies.copy_again(partition, "the others have compacted what a crash has left unverified")
+        # An absent replica may still confirm the batch, and the ISR may need this one until then.
+        if absent := set(self._copies.other_replicas(partition)).difference(registration.isr if registration else ()):
+            return f"{_REPLACEABLE}, and it is copied again when node {_listed(absent)} is in sync"
+        if isinstance(role, FollowerState) and role.leader_id in verified_replicas:
+            await self._copies.copy_again(partition, _REPLACEABLE)
+        return ""
 
     async def resolve(self, partition: Partition) -> str:
         """Release the contested batches that are settled, and take the next step to replace the first other one.

@@ -86,8 +86,9 @@ async def read_headers(opened: PartitionLog, offset: int) -> list[BatchHeader]:
 def batch_crcs(partition: Partition, headers: Iterable[BatchHeader]) -> BatchCrcs:
     """Return the CRCs of a replica's batches. A foreign batch may look compacted where compaction has never been."""
     opened = partition.log
-    # A download brings compacted batches without a superseding end.
-    is_known = opened.knows_superseding_end and not (opened.config.compacts and partition.uses_object_store)
+    # After an unclean election, a download may bring compacted batches without a superseding end.
+    may_be_downloaded = opened.config.compacts and partition.uses_object_store and partition.unclean_epoch
+    is_known = opened.knows_superseding_end and not may_be_downloaded
     return crcs_of(headers, opened.superseding_end.end_offset if is_known else math.inf)
 
 

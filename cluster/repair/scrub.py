@@ -81,8 +81,9 @@ class Scrub:
         self._obstacles: dict[LogKey, str] = {}
         """Why each contested batch is not replaced yet."""
         self._has_contested = asyncio.Event()
+        self._replaceable: dict[Partition, str] = {}
+        """The replicas that have a replaceable batch, and why each is not replaced yet."""
         self._has_replaceable = asyncio.Event()
-        """A read has failed at a replaceable batch, so the next comparison is urgent."""
         self._save_lock = asyncio.Lock()
         self._config = config
         self._clock = clock
@@ -126,8 +127,15 @@ class Scrub:
         self._starts += 1
         self._wake.set()
 
+    def has_replaceable_batches(self) -> bool:
+        """Return whether a replica on this node would refuse reads as a leader."""
+        return bool(self._replaceable)
+
     def reports(self) -> Iterator[DamageReport]:
-        """Yield the contested batches."""
+        """Yield the contested batches, and the replaceable ones that cannot be replaced at once."""
+        for replica, obstacle in self._replaceable.items():
+            if obstacle:
+                yield DamageReport(replica, replica.offsets_to_verify, False, obstacle)
         for key in self._contested():
             if (partition := self._partition(key)) is not None:
                 yield DamageReport(partition, partition.log.contested_offsets, False, self._obstacles.get(key, ""))
@@ -145,6 +153,7 @@ class Scrub:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._compare_unverified())
             tasks.create_task(self._resolve_contested())
+            tasks.create_task(self._replace_unverified())
             await self._unfenced.wait()
             await self._scrub_when_due()
 
@@ -164,24 +173,19 @@ class Scrub:
         await self._unfenced.wait()
         pause_s = 0.0
         while self._unverified():
-            with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
-                    await self._has_replaceable.wait()
-            self._has_replaceable.clear()
+            await asyncio.sleep(pause_s)
             partitions = filter(None, map(self._partition, self._unverified()))
             # The compaction of these logs waits, and that of the other replicas may change the batches meanwhile.
             await self._compare_logs(sorted(partitions, key=lambda partition: not partition.log.config.compacts))
-            await self._save()
-            await asyncio.sleep(RETRY_S)
             pause_s = min(pause_s + RETRY_S, IDLE_S)
+            await self._save()
 
     async def _compare_logs(self, partitions: list[Partition]) -> None:
         for partition in partitions:
             try:
                 async for read_bytes in partition.log.repair.add_checksums(RESERVE_BYTES):
                     await asyncio.sleep(self._allowed_s(read_bytes))
-                if verified_replicas := await self._compare_log(partition):
-                    await self._comparison.replace_unverified(partition, verified_replicas)
+                await self._compare_log(partition)
             except OttlaError as error:
                 self._lines.write(
                     logging.WARNING, "a log is compared later", partition=partition.name, error=str(error)
@@ -197,7 +201,7 @@ class Scrub:
             offsets = opened.unverified_offsets
             if (start := max(offsets.start, opened.local_start_offset)) >= min(offsets.stop, opened.log_end_offset):
                 break
-            headers = await read_headers(opened, start)
+            headers = [header for header in await read_headers(opened, start) if header.base_offset < offsets.stop]
             result = await self._compare(partition, headers, has_reader=has_reader)
             if not result.is_complete:
                 return result.verified_replicas
@@ -218,6 +222,20 @@ class Scrub:
                 if (partition := self._partition(key)) and (obstacle := await self._comparison.resolve(partition))
             }
             await self._save()
+            await asyncio.sleep(RESOLVE_EVERY_S)
+
+    async def _replace_unverified(self) -> None:
+        while self._replaceable or await self._has_replaceable.wait():
+            self._has_replaceable.clear()
+            for partition in list(self._replaceable):
+                try:
+                    is_current = self._replicas.partitions.get(partition.identity) is partition
+                    if is_current and (verified := await self._compare_log(partition, has_reader=True)):
+                        self._replaceable[partition] = await self._comparison.replace_unverified(partition, verified)
+                    else:
+                        del self._replaceable[partition]
+                except OttlaError as error:
+                    self._replaceable[partition] = str(error)
             await asyncio.sleep(RESOLVE_EVERY_S)
 
     async def _scrub_when_due(self) -> None:
@@ -294,7 +312,8 @@ class Scrub:
             self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
             partition.log.contested_offsets = _covering(partition.log.contested_offsets, offsets)
             self._has_contested.set()
-        if result.verified_replicas and has_reader:
+        if result.verified_replicas:
+            self._replaceable.setdefault(partition, "")
             self._has_replaceable.set()
         return result
 

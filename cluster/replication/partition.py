@@ -504,7 +504,7 @@ class Partition:
     def _replaceable_error(self) -> SegmentDamagedError:
         return SegmentDamagedError(
             f"node {self._node_id} cannot verify its records of {self.name} after a crash, because the other replicas "
-            "have compacted them: try again, one of these takes over"
+            "have compacted them: try again, and see `ottla cluster check`"
         )
 
     def _require_uncontested(self) -> None:

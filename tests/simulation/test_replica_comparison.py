@@ -224,13 +224,40 @@ async def test_replaceable_batches_stay_in_the_isr_while_a_replica_is_away_but_a
         await cluster.start(1)
         await cluster.until_in_sync(1, 2, 3)
         await asyncio.sleep(100)
-        assert (cluster.replica_on(1).offsets_to_verify.stop, contested_logs(cluster)) == (30, 0)
+        assert cluster.replica_on(1).offsets_to_verify.stop == 30
+        assert any("when node 4 is in sync" in problem for problem in await problems_after_a_scrub(cluster, 1))
+        await cluster.configure({"auto.leader.rebalance.enable": "true"}, None)
         await cluster.change_assignment(1, 2, 3, 4)
         await cluster.change(ElectLeaders(partitions=((TOPIC, 0),)))
         async with asyncio.timeout(5):
             assert await cluster.read() == {29: "29"}
+        leader_epoch = cluster.registration.leader_epoch
+        await asyncio.sleep(60)
+        assert cluster.registration.leader_epoch == leader_epoch
         await cluster.start(4)
         await until_node_1_has_the_compacted_log(cluster)
+
+
+@pytest.mark.usefixtures("only_reads_compare")
+async def test_a_read_of_replaceable_batches_starts_their_replacement() -> None:
+    async with replicated_topic((2, 1), COMPACTED) as cluster:
+        await compact_during_a_crash_of_node_1(cluster)
+        await cluster.start(1)
+        await lead_with(cluster, 1, 2)
+        async with asyncio.timeout(5):
+            assert await cluster.read() == {29: "29"}
+        await until_node_1_has_the_compacted_log(cluster)
+
+
+async def test_two_unverified_logs_do_not_wait_for_each_other() -> None:
+    async with replicated_topic((2, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=4) as cluster:
+        await compact_during_a_crash_of_node_1(cluster)
+        await cluster.change_assignment(4, 1)
+        await until(lambda: 4 in cluster.registration.isr, LIMIT_S, "the new replica")
+        await cluster.node(4).kill()
+        await cluster.start(1, 4)
+        await until_node_1_has_the_compacted_log(cluster)
+        assert not cluster.replica_on(4).is_compaction_paused
 
 
 async def test_a_leader_with_replaceable_batches_leads_until_the_other_replica_is_in_sync() -> None:
