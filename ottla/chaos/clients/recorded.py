@@ -35,6 +35,8 @@ class ClientProgress:
         self.last: dict[int, float] = {}
         """The time of the latest success on each partition."""
         self.errors = 0
+        self.sent_at: dict[str, float] = {}
+        """The values that wait for their acknowledgement, oldest first."""
 
 
 class RecordedProducer:
@@ -78,6 +80,7 @@ class RecordedProducer:
     async def _send(self, partition: int, value: str) -> None:
         recorder, start, offset, reason = self._recorder, self._recorder.now(), -1, ""
         status: OpStatus = "info"
+        self.progress.sent_at[value] = start
         try:
             offset, status = await self._producer.send_value(partition, value), "ok"
             self.progress.values.add(value)
@@ -86,6 +89,7 @@ class RecordedProducer:
             status, reason = "fail" if isinstance(error, NotSentError) else "info", str(error)[:ERROR_MAX]
             self.progress.errors += 1
         finally:
+            del self.progress.sent_at[value]
             recorder.record(SendOp(recorder.now(), start, self.name, partition, value, status, offset, reason))
 
 

@@ -1,12 +1,13 @@
 """Injects the planned faults of a test. Jepsen calls this part the nemesis."""
 
 import asyncio
+import math
 import random
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Protocol
 
-from ottla.chaos.clients.workload import WorkloadClients
+from ottla.chaos.clients.workload import WorkloadClients, wait_while
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.failover import COMMAND_NOTABLE_S, FailoverCheck
 from ottla.chaos.faults.injection import Injection
@@ -75,6 +76,7 @@ class Nemesis:
         self._recorder = recorder
         self._interrupted = asyncio.Event()
         self._has_warned = False
+        self._last_fault_end = 0.0
         self._active: list[asyncio.Task[None]] = []
 
     async def inject_faults(self, plan: Sequence[PlannedFault]) -> bool:
@@ -128,7 +130,15 @@ class Nemesis:
         await self._wait_until(began + self._scenario.seconds)
         await self._wait_for_recovery()
 
+    def _has_delayed_records(self) -> bool:
+        """Return whether a record that was sent before the end of the last fault still waits."""
+        oldest = (next(iter(progress.sent_at.values()), math.inf) for progress in self._producers.values())
+        return min(oldest, default=math.inf) < self._last_fault_end
+
     async def _prepare(self, fault: PlannedFault) -> None:
+        if not self._scenario.overlap and (limit_s := self._scenario.guarantees.downtime_seconds):
+            # The limit applies to one fault. A record that met two would exceed it in a healthy cluster.
+            await wait_while(self._has_delayed_records, limit_s, self._recorder)
         if fault.lasting:
             await self._wait_until(self._recorder.now() + BASELINE_S)
         changes = KINDS[fault.kind].changes
@@ -217,6 +227,7 @@ class Nemesis:
             self._interrupted.set()
             raise
         finally:
+            self._last_fault_end = recorder.now()
             recorder.record(
                 FaultInjected(
                     recorder.now(),

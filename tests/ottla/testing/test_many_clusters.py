@@ -48,6 +48,6 @@ def test_fresh_clusters_leave_nothing_behind(
     pytester.makepyfile(TESTS)
     result = pytester.runpytest_subprocess("-n", "2", "-p", "no:asyncio")
     result.assert_outcomes(passed=200)
-    assert result.stderr.str() == ""
+    assert not result.stderr.lines, result.stderr.str()
     made = {each.name for each in tmp_path.iterdir()}
     assert not [each for each in made if each.startswith("ottla") and each != ports.name]
