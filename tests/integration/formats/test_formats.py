@@ -85,15 +85,18 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: 
         async with ottla.Admin(recorded.bootstrap) as admin, ottla.Consumer(recorded.bootstrap) as consumer:
             consumer.assign([("orders", 0), ("orders", 1), ("prices", 0), ("reminders", 0)], start="earliest")
             found: dict[str, list[ottla.ConsumerRecord]] = {"orders": [], "prices": [], "reminders": []}
+            prices = {article.encode(): price.encode() for article, price in contents.PRICES.items()}
             async with asyncio.timeout(LIMIT_S):
-                while len(found["orders"]) < len(contents.ORDERS) or len(found["reminders"]) < 2:
+                while (
+                    len(found["orders"]) < len(contents.ORDERS)
+                    or len(found["reminders"]) < 2
+                    or prices.items() - {(record.key, record.value) for record in found["prices"]}
+                ):
                     for record in await consumer.poll(1.0):
                         found[record.topic].append(record)
             assert sorted(int(each.value or b"") for each in found["orders"]) == list(contents.ORDERS)
             assert {each.headers for each in found["orders"]} == {(("shop", b"north"),)}
-            assert {each.key: each.value for each in found["prices"]} == {
-                article.encode(): price.encode() for article, price in contents.PRICES.items()
-            }
+            assert {each.key: each.value for each in found["prices"]} == prices
             assert [each.value for each in found["reminders"]] == [b"published", contents.DELAYED.encode()]
             (quota,) = await admin.client_quotas({"client-id": "shop"})
             assert list(quota.rates.values()) == [contents.QUOTA]
