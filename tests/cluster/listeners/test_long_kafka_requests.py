@@ -60,7 +60,9 @@ CLIENT = Client(ANYBODY, VERSION)
 @pytest.mark.parametrize(
     ("members", "turns"), [(1, ["answer"]), (10_000, ["somebody else", "answer", "somebody else"])]
 )
-def test_a_large_request_yields_to_other_tasks(members: int, turns: list[str]) -> None:
+def test_a_large_request_yields_to_other_tasks(monkeypatch: pytest.MonkeyPatch, members: int, turns: list[str]) -> None:
+    # Every pause yields, however fast the machine is.
+    monkeypatch.setattr("ottla.cluster.event_loop.yield_budget.HELD_S", -1)
     wanted = tuple(MemberIdentity(member_id=f"m{each}") for each in range(members))
     frame = memoryview(encode(LeaveGroupRequest(group_id="g", members=wanted), VERSION, True))
     header = RequestHeader(LeaveGroupRequest.API_KEY, VERSION, 1, "c", 0)
