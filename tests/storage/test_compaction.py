@@ -6,7 +6,7 @@ import tracemalloc
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import msgspec
 import pytest
@@ -156,7 +156,11 @@ def test_the_last_batch_of_a_producer_stays_without_records_to_detect_its_retry(
     assert again.append_as_leader(sent, 0, NOW_MS).duplicate
 
 
-def test_a_power_failure_at_any_step_loses_no_value() -> None:
+@pytest.mark.parametrize("has_superseding_end", [False, True])
+def test_a_power_failure_at_any_step_loses_no_value(monkeypatch: pytest.MonkeyPatch, has_superseding_end: bool) -> None:
+    if has_superseding_end:
+        # A follower has stored its leader's before the batches, so it writes no checkpoint for that now.
+        monkeypatch.setattr("ottla.storage.log_maintenance.LogMaintenance.raise_superseding_end", AsyncMock())
     crashes = 0
     for crash_at in range(60):
         disk = SimDisk(random.Random(crash_at))
