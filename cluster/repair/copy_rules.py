@@ -84,8 +84,8 @@ class ReplicaCopy(Struct, frozen=True):
         """Return whether the log has this offset in this leader epoch, perhaps with another batch or with none."""
         state, (offset, leader_epoch) = self.state, place
         is_present = state.start_offset <= offset < state.end_offset
-        is_same_history = is_present and LeaderEpochs(state.epochs).epoch_at(offset) == leader_epoch
-        return is_same_history and (place in self.crcs or offset < state.superseding_offset)
+        may_differ = is_present and (place in self.crcs or offset < state.superseding_offset)
+        return may_differ and LeaderEpochs(state.epochs).epoch_at(offset) == leader_epoch
 
     def has_verified(self, place: tuple[int, int]) -> bool:
         """Return whether the log is known to be right at this offset and leader epoch, with or without a batch."""
