@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from ottla.cluster.clocks.recorded_times import ClockLag
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer import hosted
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
@@ -34,7 +35,8 @@ class Coordinator:
         self.groups = GroupTable(self._context, rng)
         self.offsets = CommittedOffsets()
         self._loader = OffsetLoader()
-        self._deleted_topics: list[str] = []
+        self._deleted_topics: set[str] = set()
+        """The names of deleted topics whose tombstones are not in the log yet."""
         self._deleted_groups: list[str] = []
         self._corrected = 0
         self._hosts: Mapping[int, int] = {}
@@ -46,7 +48,7 @@ class Coordinator:
     def update_topics(self, topics: TopicsSnapshot, deleted: Iterable[str] = ()) -> None:
         """Apply new topics, and remember the deleted ones for `delete_offsets_of_deleted_topics`."""
         self._context.topics = topics
-        self._deleted_topics += deleted
+        self._deleted_topics.update(deleted)
 
     def update_hosts(self, hosts: Mapping[int, int]) -> None:
         """Apply the live nodes and their epochs: members hosted on other nodes are gone."""
@@ -67,10 +69,17 @@ class Coordinator:
                 group.sessions.shorten_session(member_id, now.now_ms)
 
     def delete_offsets_of_deleted_topics(self) -> GroupStep:
-        """Delete the offsets of deleted topics."""
-        deleted, self._deleted_topics = self._deleted_topics, []
-        new_ids = {name: self._context.topics.topic_id(name) for name in deleted}
-        return self.offsets.forget(new_ids) if deleted else GroupStep()
+        """Delete the offsets of deleted topics. If the log refuses the tombstones, the next call tries again."""
+        deleted, self._deleted_topics = self._deleted_topics, set()
+        if not deleted:
+            return GroupStep()
+        step = self.offsets.forget({name: self._context.topics.topic_id(name) for name in deleted})
+
+        def try_again(_: object) -> GroupStep:
+            self._deleted_topics.update(key.topic for key, _ in step.records if isinstance(key, OffsetCommitKey))
+            return GroupStep()
+
+        return GroupStep(records=step.records, on_failure=try_again)
 
     def read(self, key: bytes, value: bytes | None, now: Timestamps) -> None:
         """Load one record. For offsets, only the last record of each key is decoded, in `read_all`."""
@@ -178,6 +187,9 @@ class Coordinator:
         # A topic may have been deleted since the request was checked. Its tombstones would precede this commit.
         topic_id_of = self._context.topics.topic_id
         offsets = {key: offset for key, offset in offsets.items() if offset.topic_id in (None, topic_id_of(key.topic))}
+        if self._deleted_topics and (names := self._deleted_topics.intersection(key.topic for key in offsets)):
+            # The tombstones would follow this commit, and delete it.
+            raise CoordinatorNotAvailableError(f"the offsets of the deleted topic {min(names)} still exist: try again")
         step = self.offsets.commit(group_id, offsets)
         step.producer = producer
         return step

@@ -98,6 +98,8 @@ class Coordinators:
             # The retention may change in the meantime, and a node that starts does not know it yet.
             await asyncio.sleep(min(left_s, SHORT_EXPIRY_CHECK_S))
             left_s -= SHORT_EXPIRY_CHECK_S
+            # A disk may have room for the tombstones again.
+            self._delete_offsets_of_deleted_topics()
             if self._settings.current().offsets_retention_ms < EXPIRY_CHECK_S * 1000:
                 return
 
@@ -116,6 +118,8 @@ class Coordinators:
         self._runtime.roles_changed(image)
         # Last, so that new coordinators also learn of deleted topics.
         self._update_topics()
+        # Enough replicas may be in sync again.
+        self._delete_offsets_of_deleted_topics()
 
     def _update_hosts(self, image: MetadataImage) -> None:
         """Remove the members that were hosted on nodes which are gone."""
@@ -189,7 +193,12 @@ class Coordinators:
             gone = self._topics.deleted_since(before)
             for shard in self._runtime.shards():
                 shard.machine.update_topics(self._topics, gone)
-                shard.submit_event(TopicsDeleted())
+            if gone:
+                self._delete_offsets_of_deleted_topics()
+
+    def _delete_offsets_of_deleted_topics(self) -> None:
+        for shard in self._runtime.shards():
+            shard.submit_event(TopicsDeleted())
 
     def shard(self, group_id: str) -> CoordinatorShard[Coordinator]:
         """Return the shard of a group. Raises NotCoordinatorError."""

@@ -355,7 +355,7 @@ class GroupService:
     def _applies(self, partition: OffsetPartition, offset: CommittedOffset) -> bool:
         """Return False for the offset of a deleted topic whose name another topic has now.
 
-        Its tombstone may not be committed yet, or wait for the next coordinator because too few replicas were in sync.
+        Its tombstone may not be committed yet, for example because too few replicas are in sync.
         """
         topic = self._metadata.image.topics_by_name.get(partition.topic)
         return topic is None or offset.topic_id in (None, topic.topic_id)

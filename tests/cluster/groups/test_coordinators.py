@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ottla.cluster.coordination.errors import NotCoordinatorError
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.groups.coordinators import Coordinators
+from ottla.cluster.groups.coordinators import SHORT_EXPIRY_CHECK_S, Coordinators
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.requests import Commit
 from ottla.cluster.groups.settings_source import GroupSettingsSource
@@ -202,5 +202,26 @@ def test_a_commit_that_a_deletion_has_overtaken_stores_nothing() -> None:
         await node.commit("t", 4, life=2)
         await node.commit("t", 1000)
         assert node.committed() == {"t": 4}
+
+    on_node(work)
+
+
+@pytest.mark.parametrize("has_new_metadata", [False, True])
+def test_refused_tombstones_are_written_later_and_before_any_new_offset(has_new_metadata: bool) -> None:
+    async def work(node: Node) -> None:
+        await node.commit("t", 1000)
+        state = lead(node.partition, 1, isr=(1,), min_isr=2)
+        node.see(image(t=2, other=1))
+        state.min_insync_replicas = 1
+        await node.commit("other", 5)
+        with pytest.raises(CoordinatorNotAvailableError, match="offsets of the deleted topic t"):
+            await node.commit("t", 4, life=2)
+        if has_new_metadata:
+            node.see(node.image)
+        else:
+            await asyncio.sleep(SHORT_EXPIRY_CHECK_S)
+        assert node.committed() == {"other": 5}
+        await node.commit("t", 4, life=2)
+        assert node.committed() == {"other": 5, "t": 4}
 
     on_node(work)
