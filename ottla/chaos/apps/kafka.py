@@ -11,7 +11,13 @@ from confluent_kafka import Consumer
 from confluent_kafka import TopicPartition as KafkaPartition
 
 from ottla.chaos.apps.ports import Acknowledgement
-from ottla.chaos.clients.kafka import LOOKUP_TIMEOUT_S, POLL_RECORDS_MAX, KafkaWorkloadProducer, in_thread
+from ottla.chaos.clients.kafka import (
+    LOOKUP_TIMEOUT_S,
+    POLL_RECORDS_MAX,
+    KafkaWorkloadProducer,
+    in_thread,
+    look_up_in_thread,
+)
 from ottla.chaos.clients.ports import POLL_S, ClientSetup
 from ottla.chaos.clients.settings import SETTINGS
 from ottla.chaos.faults.failover import CONSUMER_CONFIG
@@ -62,7 +68,9 @@ class KafkaAppReader:
                 raise ClientError(f"the end of {partition} was not found within {LOOKUP_TIMEOUT_S} s")
             return int(watermarks[1])
 
-        return await in_thread(self._threads, lambda: {partition: look_up(partition) for partition in partitions})
+        return await look_up_in_thread(
+            self._threads, lambda: {partition: look_up(partition) for partition in partitions}
+        )
 
     def assign(self, offsets: dict[TopicPartition, int]) -> None:
         self._partitions = [KafkaPartition(*partition, offset) for partition, offset in offsets.items()]
@@ -90,7 +98,7 @@ class KafkaAppReader:
 
     async def committed(self, partitions: Sequence[TopicPartition]) -> dict[int, int]:
         asked = [KafkaPartition(*partition) for partition in partitions]
-        commits = await in_thread(self._threads, lambda: self._uncommitted.committed(asked, LOOKUP_TIMEOUT_S))
+        commits = await look_up_in_thread(self._threads, lambda: self._uncommitted.committed(asked, LOOKUP_TIMEOUT_S))
         return {commit.partition: commit.offset for commit in commits if commit.offset >= 0}
 
 

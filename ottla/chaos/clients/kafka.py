@@ -15,6 +15,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
 from ottla.client.kafka.client import KafkaClient
+from ottla.client.kafka.errors import RETRIABLE, retry_while_unavailable
 
 LOOKUP_TIMEOUT_S = 10
 POLL_RECORDS_MAX = 1000
@@ -145,7 +146,7 @@ class KafkaWorkloadConsumer:
     async def end_offsets(self) -> list[int]:
         partitions = [TopicPartition(self._setup.topic, index) for index in range(self._setup.partitions)]
         look_up = partial(self._consumer.get_watermark_offsets, timeout=LOOKUP_TIMEOUT_S)
-        return await in_thread(self._thread, lambda: [look_up(partition)[1] for partition in partitions])
+        return await look_up_in_thread(self._thread, lambda: [look_up(partition)[1] for partition in partitions])
 
 
 async def in_thread(executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
@@ -153,4 +154,11 @@ async def in_thread(executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
     try:
         return await asyncio.get_running_loop().run_in_executor(executor, call)
     except KafkaException as error:
-        raise ClientError(str(error)) from error
+        failure = ClientError(str(error))
+        failure.retriable = error.args[0].code() in RETRIABLE
+        raise failure from error
+
+
+async def look_up_in_thread(executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
+    """Like `in_thread`, but repeat the call while a leader or coordinator moves, which the library does not do."""
+    return await retry_while_unavailable(partial(in_thread, executor, call))
