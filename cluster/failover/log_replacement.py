@@ -11,7 +11,7 @@ A replica whose folder was removed takes the same steps, without an old log. It 
 
 import asyncio
 import logging
-from collections.abc import Collection
+from collections.abc import Mapping
 from itertools import islice
 from typing import NamedTuple
 
@@ -42,10 +42,11 @@ RETRY_S = 1.0
 
 
 class _Request(NamedTuple):
-    """The arguments of `ReplicaManager.copy_again`."""
+    """The arguments of `ReplicaManager.copy_again`, and the partition epoch at that call."""
 
     reason: str
     may_be_in_sync: bool
+    partition_epoch: int
 
 
 class LogReplacement:
@@ -80,8 +81,9 @@ class LogReplacement:
         follower.on_roles.add(self._roles_changed)
 
     def _add_request(self, identity: TopicIdPartition, reason: str, may_be_in_sync: bool) -> None:
-        self._requests[identity] = _Request(reason, may_be_in_sync)
-        self._wake.set()
+        if (partition := self._metadata.image.partition(*identity)) is not None:
+            self._requests[identity] = _Request(reason, may_be_in_sync, partition.partition_epoch)
+            self._wake.set()
 
     def _roles_changed(self, _image: MetadataImage) -> None:
         if self._old_logs.logs:
@@ -142,7 +144,7 @@ class LogReplacement:
     async def _replace(self, requests: dict[TopicIdPartition, _Request]) -> None:
         """Replace logs with empty ones. After an OttlaError, the replicas continue with the logs that they have."""
         image, node_id = self._metadata.image, self._incarnation.node_id
-        topics, epochs, electable, unconfirmed = {}, {}, set(), set()
+        topics, epochs, electable, unconfirmed = {}, {}, {}, set()
         for identity, request in requests.items():
             del self._requests[identity]
             partition = image.partition(*identity)
@@ -154,9 +156,9 @@ class LogReplacement:
                     epochs[identity] = 0
                     unconfirmed.add(identity)
                 if request.may_be_in_sync or node_id in partition.isr or node_id in partition.elr:
-                    electable.add(identity)
+                    electable[identity] = request.partition_epoch
         with self._follower.suspended(topics):
-            refused = electable - await self._discard(electable)
+            refused = electable.keys() - await self._discard(electable)
             for identity, topic in topics.items():
                 if identity not in refused:
                     log_identity = LogIdentity(topic, str(identity.topic_id), identity.partition)
@@ -171,12 +173,13 @@ class LogReplacement:
                         reason=requests[identity].reason,
                     )
 
-    async def _discard(self, replicas: Collection[TopicIdPartition]) -> set[TopicIdPartition]:
+    async def _discard(self, partition_epochs: Mapping[TopicIdPartition, int]) -> set[TopicIdPartition]:
         """Return the replicas that the controller has taken out of the ISR and the ELR. Raises OttlaError."""
-        if not replicas:
+        if not partition_epochs:
             return set()
         node = self._incarnation
-        request = DiscardLogs(node_id=node.node_id, broker_epoch=node.broker_epoch, partitions=tuple(sorted(replicas)))
+        partitions = tuple((*identity, epoch) for identity, epoch in sorted(partition_epochs.items()))
+        request = DiscardLogs(node_id=node.node_id, broker_epoch=node.broker_epoch, partitions=partitions)
         reply = await self._controller.call(request, CONTROLLER_TIMEOUT_S)
         assert isinstance(reply, LogsDiscarded), reply
         return {TopicIdPartition(*partition) for partition in reply.partitions}

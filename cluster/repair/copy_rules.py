@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from ottla.records.batch import BatchHeader, iter_headers
+from ottla.records.batch import BatchHeader, iter_headers, parse_header
+from ottla.records.record import UNREADABLE, decode_batch
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
 
 
@@ -175,6 +176,36 @@ def have_same_batches(first: bytes, second: bytes) -> bool | None:
     first_crcs, second_crcs = _comparable_crcs(first), _comparable_crcs(second)
     common = first_crcs.keys() & second_crcs.keys()
     return all(first_crcs[key] == second_crcs[key] for key in common) if common else None
+
+
+def differing_batches(first: bytes, second: bytes) -> set[tuple[int, int]]:
+    """Return the base offsets and leader epochs at which neither log's batch has all records of the other one.
+
+    Compaction only removes records, so it does not explain that. This decodes batches, which may take seconds.
+    """
+    first_batches, second_batches = _batches_by_place(first), _batches_by_place(second)
+    common = first_batches.keys() & second_batches.keys()
+    return {place for place in common if not _has_same_origin(first_batches[place], second_batches[place])}
+
+
+def _batches_by_place(batches: bytes) -> dict[tuple[int, int], bytes]:
+    return {
+        (header.base_offset, header.partition_leader_epoch): batches[position : position + header.size]
+        for position, header in iter_headers(batches)
+        if header.records_count
+    }
+
+
+def _has_same_origin(first: bytes, second: bytes) -> bool:
+    if first == second:
+        return True
+    try:
+        fewer, more = map(decode_batch, sorted((first, second), key=lambda batch: parse_header(batch).records_count))
+        # Both are in the order of their offsets, so each search continues where the last one has ended.
+        return all(record in more for record in fewer)
+    except UNREADABLE:
+        # Compaction does not change a batch that it cannot decode.
+        return False
 
 
 def crcs_of(headers: Iterable[BatchHeader], compacted_end: float) -> BatchCrcs:

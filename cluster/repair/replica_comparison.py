@@ -12,20 +12,22 @@ Replicas compact independently, so the others may no longer have the same batch.
 batch, which a crash has left without a saved checksum. Compaction waits for such batches, so what it leaves is right.
 An unverified batch is *replaceable* if no replica confirms it, and a verified log has compacted it. That is no sign of
 a fault. A read of it fails only while that log answers, and this log is copied again when all others are in sync.
+If neither log is verified, the compacted batch may be the wrong one. So their records are compared.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ottla.cluster.repair.copy_rules import BatchCrcs, ReplicaCopy
-from ottla.cluster.repair.replica_copies import ReplicaCopies, Source, batch_crcs, read_headers
+from ottla.cluster.repair.copy_rules import BatchCrcs, ReplicaCopy, differing_batches
+from ottla.cluster.repair.replica_copies import Content, ReplicaCopies, Source, batch_crcs, read_headers
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.concurrency import wait_for_futures
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
@@ -53,6 +55,15 @@ class ComparisonResult(NamedTuple):
     """The nodes whose logs have compacted a replaceable batch."""
 
 
+class _Answer(NamedTuple):
+    """What one replica says about some batches."""
+
+    copy: ReplicaCopy | None = None
+    """None if some batches could not be compared."""
+    contradicted: Collection[tuple[int, int]] = ()
+    """The base offsets and leader epochs at which it has other records."""
+
+
 class ReplicaComparison:
     """Finds contested batches, and replaces the logs that have them."""
 
@@ -66,22 +77,24 @@ class ReplicaComparison:
         """Return whether there is a log to compare with."""
         return bool(self._copies.other_replicas(partition))
 
+    def may_get_answers(self, partition: Partition) -> bool:
+        """Return whether a reader would wait for any other replica."""
+        return any(map(self._may_answer, self._copies.other_replicas(partition)))
+
     async def compare(
         self, partition: Partition, headers: Sequence[BatchHeader], *, has_reader: bool = False
     ) -> ComparisonResult:
         """Ask the other replicas in turn about the batches that none has confirmed yet."""
-        request = self._request_crcs_for_reader if has_reader else self._request_crcs
+        ask = self._ask_for_reader if has_reader else self._ask
         crcs, unverified = batch_crcs(partition, headers), partition.offsets_to_verify
         own = {place: crc for place, crc in crcs.items() if not crc.is_compacted or place[0] in unverified}
-        answers = dict[int, ReplicaCopy | None]()
+        answers = dict[int, _Answer]()
         for node_id in self._copies.other_replicas(partition):
             if own:
-                copy = answers[node_id] = await request(node_id, partition, range(min(own)[0], max(own)[0] + 1))
+                copy, _ = answers[node_id] = await ask(node_id, partition, own)
                 own = {place: crc for place, crc in own.items() if not (copy and copy.confirms(place, crc))}
-        copies = {node_id: copy for node_id, copy in answers.items() if copy is not None}
-        base_offsets = {
-            place[0] for place, crc in own.items() for copy in copies.values() if copy.contradicts(place, crc)
-        }
+        copies = {node_id: answer.copy for node_id, answer in answers.items() if answer.copy}
+        base_offsets = {place[0] for answer in answers.values() for place in own.keys() & answer.contradicted}
         contested = [header for header in headers if header.base_offset in base_offsets]
         unconfirmed = [place for place in own if place[0] in unverified and place[0] not in base_offsets]
         verified = [node_id for node_id, copy in copies.items() if any(map(copy.has_verified, unconfirmed))]
@@ -145,7 +158,7 @@ class ReplicaComparison:
         copies = {other: copy for other, copy in answers.items() if copy is not None}
         for place, crc in batch_crcs(partition, headers).items():
             offset = place[0]
-            if crc.is_compacted or any(copy.confirms(place, crc) for copy in copies.values()):
+            if any(copy.confirms(place, crc) for copy in copies.values()):
                 continue
             votes = {other: copy.crcs[place] for other, copy in copies.items() if copy.contradicts(place, crc)}
             if majority := [other for other, vote in votes.items() if list(votes.values()).count(vote) > 1]:
@@ -156,7 +169,7 @@ class ReplicaComparison:
             if silent := answers.keys() - copies.keys():
                 return offset, f"another replica had other records there, and node {_listed(silent)} is silent"
             if any(copy.state.end_offset > offset for copy in copies.values()):
-                return offset, f"another replica had other records there, and no longer has them. {_CHOOSE}"
+                return offset, f"another replica had other records there, and none confirms these. {_CHOOSE}"
         return offsets.stop, ""
 
     async def _copy_again(self, partition: Partition, majority: list[int], intact: list[int]) -> str:
@@ -179,27 +192,52 @@ class ReplicaComparison:
             proposal = replace(registration, isr=(self._copies.node_id, *successors))
             await self._replicas.request_new_leaders({partition.identity: proposal})
 
-    async def _request_crcs_for_reader(self, node_id: int, partition: Partition, offsets: range) -> ReplicaCopy | None:
+    def _may_answer(self, node_id: int) -> bool:
+        is_silent = asyncio.get_running_loop().time() < self._silent_until_s.get(node_id, 0)
+        return self._copies.is_running(node_id) and not is_silent
+
+    async def _ask_for_reader(self, node_id: int, partition: Partition, own: BatchCrcs) -> _Answer:
+        if not self._may_answer(node_id):
+            return _Answer()
         loop = asyncio.get_running_loop()
-        if loop.time() < self._silent_until_s.get(node_id, 0):
-            return None
         deadline_s = loop.time() + READER_WAIT_S
         async with asyncio.TaskGroup() as tasks:
-            request = tasks.create_task(self._request_crcs(node_id, partition, offsets))
+            request = tasks.create_task(self._ask(node_id, partition, own))
             while not request.done() and self._copies.is_running(node_id) and loop.time() < deadline_s:
                 await wait_for_futures([request], timeout_s=FENCED_POLL_S)
             if request.done():
                 return request.result()
             request.cancel()
-        if self._copies.is_running(node_id) and loop.time() >= self._silent_until_s.get(node_id, 0):
+        if self._may_answer(node_id):
             self._silent_until_s[node_id] = loop.time() + SILENT_S
             log.warning("reads are not compared with a node that does not answer", node_id=node_id, seconds=SILENT_S)
-        return None
+        return _Answer()
+
+    async def _ask(self, node_id: int, partition: Partition, own: BatchCrcs) -> _Answer:
+        """Compare batches with those of one replica."""
+        if (copy := await self._request_crcs(node_id, partition, range(min(own)[0], max(own)[0] + 1))) is None:
+            return _Answer()
+        contradicted = {place for place, crc in own.items() if copy.contradicts(place, crc)}
+        different = [place for place in own.keys() & copy.crcs.keys() if not copy.confirms(place, own[place])]
+        undecided = sorted(
+            place[0]
+            for place in different
+            if place not in contradicted and place[0] in partition.offsets_to_verify and not copy.has_verified(place)
+        )
+        while undecided:
+            offsets = range(undecided[0], undecided[-1] + 1)
+            first = await self._copies.request_copy(Source(self._copies.node_id), partition, offsets, Content.BATCHES)
+            second = await self._copies.request_copy(Source(node_id), partition, offsets, Content.BATCHES)
+            if not (first and second and first.batches and second.batches):
+                return _Answer(None, contradicted)
+            contradicted |= await run_in_cpu_thread(differing_batches, first.batches, second.batches)
+            undecided = [offset for offset in undecided if offset >= min(first.next_offset, second.next_offset)]
+        return _Answer(copy, contradicted)
 
     async def _request_crcs(self, node_id: int, partition: Partition, offsets: range) -> ReplicaCopy | None:
         """Return the CRCs that a replica has within these offsets, and its state; None if it cannot say so now."""
         crcs, is_damaged = BatchCrcs(), False
-        while copy := await self._copies.request_copy(Source(node_id), partition, offsets, only_crcs=True):
+        while copy := await self._copies.request_copy(Source(node_id), partition, offsets, Content.CRCS):
             crcs |= copy.crcs
             is_damaged |= copy.is_damaged
             next_offset = max(copy.next_offset, copy.state.start_offset)

@@ -3,6 +3,7 @@
 import math
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
+from enum import Enum
 from functools import partial
 from typing import NamedTuple
 from uuid import UUID
@@ -56,6 +57,15 @@ class Source(NamedTuple):
         return f"the old log of node {self.node_id}" if self.is_old_log else f"node {self.node_id}"
 
 
+class Content(Enum):
+    """What a `ReadReplica` requests."""
+
+    UNCONTESTED_BATCHES = "uncontested-batches"
+    """For a repair, which gets only what a follower would get. A comparison must get everything."""
+    BATCHES = "batches"
+    CRCS = "crcs"
+
+
 class ReadReplica(Struct, frozen=True):
     """Requests the first batches within [offset, end_offset). Without offsets it requests only the state."""
 
@@ -64,7 +74,7 @@ class ReadReplica(Struct, frozen=True):
     offset: int = 0
     end_offset: int = 0
     is_old_log: bool = False
-    only_crcs: bool = False
+    content: Content = Content.UNCONTESTED_BATCHES
 
 
 class KeepCopy(ReadReplica, frozen=True):
@@ -124,20 +134,25 @@ class ReplicaCopies:
         return [node_id for node_id in registration.replicas if node_id != self.node_id] if registration else []
 
     async def request_copy(
-        self, source: Source, partition: Partition, offsets: range = range(0), *, only_crcs: bool = False
+        self,
+        source: Source,
+        partition: Partition,
+        offsets: range = range(0),
+        content: Content = Content.UNCONTESTED_BATCHES,
     ) -> ReplicaCopy | None:
         """Return a node's answer, or None if there is none."""
         if not self.is_running(source.node_id):
             return None
-        request = ReadReplica(*partition.identity, offsets.start, offsets.stop, source.is_old_log, only_crcs)
+        request = ReadReplica(*partition.identity, offsets.start, offsets.stop, source.is_old_log, content)
         return await self._reads.call_or_none(source.node_id, request, READ_TIMEOUT_S if offsets else ATTEMPT_S)
 
     async def copy_again(self, partition: Partition, reason: str) -> None:
-        """Replace a follower's whole log, if its leader can send all of it."""
-        role = partition.role
+        """Replace a follower's whole log, if its leader can send all of it, and the ISR stays as it is now."""
+        role, registration = partition.role, self._metadata.image.partition(*partition.identity)
         if isinstance(role, FollowerState):
             leader = await self.request_copy(Source(role.leader_id), partition)
-            if leader is not None and not leader.state.is_damaged and partition.role is role:
+            is_current = partition.role is role and self._metadata.image.partition(*partition.identity) == registration
+            if leader is not None and not leader.state.is_damaged and is_current:
                 self._replicas.copy_again(partition.identity, reason)
 
     async def keep_copy(self, source: Source, partition: Partition, offsets: range) -> None:
@@ -153,9 +168,10 @@ class ReplicaCopies:
         if partition is None or partition.offline is not None:
             raise NotLeaderOrFollowerError(f"node {self.node_id} has no usable replica of the partition", -1, -1)
         is_unchanged = partition.log.unchanged()
-        # A repair gets only what a follower would get. A comparison must get everything.
-        copy = await _read(partition.log, request, None if request.only_crcs else partition)
-        if request.only_crcs:
+        copy = await _read(
+            partition.log, request, partition if request.content is Content.UNCONTESTED_BATCHES else None
+        )
+        if request.content is Content.CRCS:
             headers = () if copy.is_damaged else (header for _, header in iter_headers(copy.batches))
             copy = replace(copy, batches=b"", crcs=batch_crcs(partition, headers))
         # The state must describe the log that the batches are from.

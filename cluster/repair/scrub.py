@@ -194,20 +194,27 @@ class Scrub:
     async def _compare_log(self, partition: Partition, *, has_reader: bool = False) -> list[int]:
         """Compare the unverified batches, as far as the other replicas answer. Raises the errors of a read.
 
-        It ends at a replaceable batch, and returns the replicas that have compacted that.
+        It ends at a replaceable batch, and returns the replicas that have compacted that. Without a reader, it also
+        ends at any other batch that must be compared again later.
         """
-        opened = partition.log
+        opened, start = partition.log, 0
         while self._comparison.has_other_replicas(partition):
             offsets = opened.unverified_offsets
-            if (start := max(offsets.start, opened.local_start_offset)) >= min(offsets.stop, opened.log_end_offset):
+            first = max(offsets.start, opened.local_start_offset)
+            if first >= (end := min(offsets.stop, opened.log_end_offset)):
                 break
+            if (start := max(start, first)) >= end:
+                return []
             headers = [header for header in await read_headers(opened, start) if header.base_offset < offsets.stop]
             result = await self._compare(partition, headers, has_reader=has_reader)
-            if not result.is_complete:
+            must_continue = has_reader and not result.verified_replicas and self._comparison.may_get_answers(partition)
+            if not result.is_complete and not must_continue:
                 return result.verified_replicas
-            # A search may have got further meanwhile.
-            if opened.unverified_offsets == offsets:
-                opened.unverified_offsets = range(headers[-1].next_offset, offsets.stop) if headers else range(0)
+            next_offset = headers[-1].next_offset if headers else offsets.stop
+            # Another comparison may have got further meanwhile.
+            if result.is_complete and start == first and opened.unverified_offsets == offsets:
+                opened.unverified_offsets = range(next_offset, offsets.stop)
+            start = next_offset
             await asyncio.sleep(0 if has_reader else self._allowed_s(sum(header.size for header in headers)))
         opened.unverified_offsets = range(0)
         return []
@@ -282,7 +289,7 @@ class Scrub:
 
         async def on_part(read_bytes: int, headers: list[BatchHeader]) -> None:
             if (partition := self._partition(key)) is None or not (await self._compare(partition, headers)).is_complete:
-                skip("it is read but not compared, because another replica is silent")
+                skip("it is read but not compared, because another replica is silent or has compacted it")
             await self._pace(read_bytes)
 
         while (offset := max(offset, opened.local_start_offset)) < min(end_offset, opened.log_end_offset):

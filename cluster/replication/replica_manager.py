@@ -271,8 +271,8 @@ class ReplicaManager:
     def copy_again(self, identity: TopicIdPartition, reason: str, *, may_be_in_sync: bool = True) -> None:
         """Replace a follower's log, or one that cannot be opened, with a new copy (`failover/log_replacement`).
 
-        Nothing happens if no other node leads the partition: the caller asks again. `may_be_in_sync` is False if the
-        leader cannot have admitted this log to the ISR in its epoch.
+        Nothing happens if no other node leads the partition, or if its ISR changes first: the caller asks again.
+        `may_be_in_sync` is False if the leader cannot have admitted this log to the ISR in its epoch.
         """
         self.on_copy_needed.run(identity, reason, may_be_in_sync)
 

@@ -53,18 +53,21 @@ def alter_partition(draft: Draft, request: AlterPartition) -> ControllerResult:
 def discard_logs(draft: Draft, request: DiscardLogs) -> ControllerResult:
     """Stop counting on these replicas of a broker, in the partitions that another broker leads.
 
-    The leader epoch ends, or the leader would readmit the replica for the progress of its old log. Raises
-    BrokerNotRegisteredError, StaleBrokerEpochError.
+    The leader epoch ends, or the leader would readmit the replica for the progress of its old log. An electable replica
+    must name the current partition epoch, or two followers could leave because each counts on the other.
+
+    Raises BrokerNotRegisteredError, StaleBrokerEpochError.
     """
     draft.caller(request.node_id, request.broker_epoch)
     requested = RequestedReplicas(emptied=frozenset([request.node_id]), ends_epoch=True)
     discarded = []
-    for topic_id, number in request.partitions:
+    for topic_id, number, partition_epoch in request.partitions:
         partition = draft.find_partition(topic_id, number)
         if (
             partition
             and request.node_id in partition.replicas
             and partition.leader in draft.eligible - requested.emptied
+            and (partition_epoch == partition.partition_epoch or request.node_id not in partition.isr + partition.elr)
         ):
             draft.change(topic_id, number, partition, requested)
             discarded.append((topic_id, number))

@@ -70,7 +70,8 @@ class DiscardLogs(_Request, frozen=True, tag="discard_logs"):
 
     node_id: int
     broker_epoch: int
-    partitions: tuple[tuple[UUID, int], ...]
+    partitions: tuple[tuple[UUID, int, int], ...]
+    """Each topic id and number, with the partition epoch in which the follower has decided that."""
 
 
 class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):

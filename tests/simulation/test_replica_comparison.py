@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ottla.client.admin import Admin
 from ottla.client.repair import find_damage, scrub_cluster
-from ottla.cluster.repair.copy_rules import crcs_of
+from ottla.cluster.repair.copy_rules import ReplicaCopy, crcs_of
 from ottla.cluster.repair.replica_comparison import READER_WAIT_S
 from ottla.cluster.repair.replica_copies import ReadReplica, ReplicaCopies
 from ottla.cluster.repair.scrub import Scrub
@@ -188,8 +188,8 @@ async def compact_during_a_crash_of_node_1(cluster: ReplicatedTopic) -> None:
     await cluster.configure({"min.compaction.lag.ms": "3600000", "segment.ms": "3600000"})
 
 
-async def until_node_1_has_the_compacted_log(cluster: ReplicatedTopic) -> None:
-    partitions = broker_of(cluster, 1).replicas.partitions.values()
+async def until_has_the_compacted_log(cluster: ReplicatedTopic, node_id: int) -> None:
+    partitions = broker_of(cluster, node_id).replicas.partitions.values()
     await until(lambda: any(values_of(replica.log) == [b"29"] for replica in partitions), LIMIT_S, "the copy")
 
 
@@ -200,7 +200,7 @@ async def test_a_replica_is_copied_again_if_the_others_have_compacted_its_unveri
     async with replicated_topic(replicas, COMPACTED) as cluster:
         await compact_during_a_crash_of_node_1(cluster)
         await cluster.start(1)
-        await until_node_1_has_the_compacted_log(cluster)
+        await until_has_the_compacted_log(cluster, 1)
         await lead_with(cluster, *sorted(replicas))
         assert await cluster.read() == {29: "29"}
         assert await problems_after_a_scrub(cluster) == []
@@ -214,7 +214,7 @@ async def test_a_replica_that_is_damaged_elsewhere_replaces_the_batches_after_it
         with patch.object(Partition, "is_damaged", property(lambda replica: replica is damaged)):
             await cluster.start(1)
             await asyncio.sleep(10)
-        await until_node_1_has_the_compacted_log(cluster)
+        await until_has_the_compacted_log(cluster, 1)
 
 
 async def test_replaceable_batches_stay_in_the_isr_while_a_replica_is_away_but_are_not_read() -> None:
@@ -235,7 +235,7 @@ async def test_replaceable_batches_stay_in_the_isr_while_a_replica_is_away_but_a
         await asyncio.sleep(60)
         assert cluster.registration.leader_epoch == leader_epoch
         await cluster.start(4)
-        await until_node_1_has_the_compacted_log(cluster)
+        await until_has_the_compacted_log(cluster, 1)
 
 
 @pytest.mark.usefixtures("only_reads_compare")
@@ -246,18 +246,69 @@ async def test_a_read_of_replaceable_batches_starts_their_replacement() -> None:
         await lead_with(cluster, 1, 2)
         async with asyncio.timeout(5):
             assert await cluster.read() == {29: "29"}
-        await until_node_1_has_the_compacted_log(cluster)
+        await until_has_the_compacted_log(cluster, 1)
 
 
 async def test_two_unverified_logs_do_not_wait_for_each_other() -> None:
     async with replicated_topic((2, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=4) as cluster:
-        await compact_during_a_crash_of_node_1(cluster)
-        await cluster.change_assignment(4, 1)
-        await until(lambda: 4 in cluster.registration.isr, LIMIT_S, "the new replica")
-        await cluster.node(4).kill()
+        await crash_with_a_whole_and_a_compacted_batch(cluster)
         await cluster.start(1, 4)
-        await until_node_1_has_the_compacted_log(cluster)
+        await until_has_the_compacted_log(cluster, 1)
         assert not cluster.replica_on(4).is_compaction_paused
+
+
+async def crash_with_a_whole_and_a_compacted_batch(cluster: ReplicatedTopic) -> None:
+    """Neither node 1 nor node 4 has a checksum of its batch at offset 28, and node 2, which has, is no replica."""
+    await compact_during_a_crash_of_node_1(cluster)
+    await cluster.change_assignment(4, 1)
+    await until(lambda: 4 in cluster.registration.isr, LIMIT_S, "the new replica")
+    await cluster.node(4).kill()
+
+
+@pytest.mark.parametrize("wrong", [1, 4])
+async def test_two_unverified_logs_compare_the_records_of_a_compacted_batch(wrong: int) -> None:
+    async with replicated_topic((2, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=5) as cluster:
+        await crash_with_a_whole_and_a_compacted_batch(cluster)
+        await cluster.kill(2)
+        disk, path = cluster.node(wrong).disk, cluster.segment_paths(wrong)[-1]
+        *_, (position, header) = iter_headers(disk.files()[path])
+        disk.patch(path, position, seal(header, disk.files()[path][position + HEADER_BYTES :].replace(b"29", b"yy")))
+        await cluster.start(1, 4)
+        await asyncio.sleep(120)
+        last_values = {node_id: values_of(cluster.replica_on(node_id).log)[-1] for node_id in (1, 4)}
+        assert last_values == {wrong: b"yy", 5 - wrong: b"29"}
+        assert contested_logs(cluster) == 2
+        with pytest.raises(SegmentDamagedError, match="different records at the offsets 28 to 29"):
+            await cluster.fetch_once(28)
+        await cluster.move_to(5 - wrong)
+        assert (await cluster.read())[29] == "29"
+
+
+async def test_two_followers_replace_their_logs_one_after_the_other() -> None:
+    copy_again, both_decided = ReplicaCopies.copy_again, asyncio.Event()
+    decided, isr_sizes = set[int](), set[int]()
+
+    async def copy_at_the_same_time(copies: ReplicaCopies, partition: Partition, reason: str) -> None:
+        decided.add(copies.node_id)
+        if len(decided) == 2:
+            both_decided.set()
+        await both_decided.wait()
+        await copy_again(copies, partition, reason)
+
+    async with replicated_topic((2, 1, 3), COMPACTED, nodes=5) as cluster:
+        await compact_during_a_crash_of_node_1(cluster)
+        for _ in range(15):
+            await cluster.write(28, 29)
+        await cluster.node(3).kill()
+        await cluster.configure({"min.compaction.lag.ms": "0", "segment.ms": "1000"})
+        await until(lambda: cluster.replica_on(2).log.compacted_offset == 60, LIMIT_S, "the compaction")
+        with patch.object(ReplicaCopies, "copy_again", copy_at_the_same_time):
+            await cluster.start(1, 3)
+            await until(both_decided.is_set, LIMIT_S, "both decisions")
+            broker_of(cluster, 2).follower.on_roles.add(lambda _: isr_sizes.add(len(cluster.registration.isr)))
+            await until_has_the_compacted_log(cluster, 1)
+            await until_has_the_compacted_log(cluster, 3)
+        assert min(isr_sizes) == 2
 
 
 async def test_a_leader_with_replaceable_batches_leads_until_the_other_replica_is_in_sync() -> None:
@@ -369,6 +420,27 @@ async def test_a_search_by_time_compares_the_batches_first() -> None:
         await cluster.start(*NODES)
         await lead_with(cluster, *NODES)
         assert await cluster.offset_of(OffsetQuery.MAX_TIMESTAMP) == right_offset
+
+
+@pytest.mark.usefixtures("only_reads_compare")
+async def test_a_search_by_time_compares_what_follows_a_batch_that_nobody_confirms(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    answer = ReplicaCopies.handle_rpc
+
+    async def lack_one_batch(copies: ReplicaCopies, request: ReadReplica) -> ReplicaCopy:
+        copy = await answer(copies, request)
+        return replace(copy, crcs={}, is_damaged=True) if request.offset == 8 else copy
+
+    monkeypatch.setattr("ottla.cluster.repair.replica_copies.READ_BYTES", 1)
+    monkeypatch.setattr(ReplicaCopies, "handle_rpc", lack_one_batch)
+    async with replicated_topic(NODES) as cluster:
+        await misdirect_during_a_crash(cluster, 1, absent={3})
+        await cluster.until_in_sync(1, 2)
+        await cluster.offset_of(OffsetQuery.LATEST)
+        by_time = await cluster.leader(TOPIC).offsets.find(ANYBODY, TOPIC, 0, OffsetQuery.MAX_TIMESTAMP, -1)
+        assert isinstance(by_time.error, SegmentDamagedError)
+        assert cluster.replica().log.unverified_offsets == range(8, 30)
 
 
 async def test_two_replicas_that_are_wrong_at_different_offsets_are_both_copied_again() -> None:

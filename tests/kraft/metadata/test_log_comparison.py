@@ -225,9 +225,17 @@ def test_only_the_only_replica_recovers_from_a_loss_without_an_operator(
 @pytest.mark.parametrize(("node_id", "isr"), [(1, (1, 2)), (2, (1,))])
 def test_only_a_follower_may_discard_its_log(node_id: int, isr: tuple[int, ...]) -> None:
     lab = Lab(2)
-    partitions = ((lab.create("t", (1, 2), configs={"min.insync.replicas": "2"}), 0),)
-    request = DiscardLogs(node_id=node_id, broker_epoch=lab.epoch(node_id), partitions=partitions)
-    is_discarded = lab.call(request, replies.LogsDiscarded).partitions == partitions
+    topic_id = lab.create("t", (1, 2), configs={"min.insync.replicas": "2"})
+    request = DiscardLogs(node_id=node_id, broker_epoch=lab.epoch(node_id), partitions=((topic_id, 0, 0),))
+    is_discarded = lab.call(request, replies.LogsDiscarded).partitions == ((topic_id, 0),)
     partition = lab.partition("t")
     assert (is_discarded, partition.isr, partition.elr) == (node_id == 2, isr, ())
     assert partition.leader_epoch == is_discarded, "the leader must forget the progress of the old log"
+
+
+def test_one_follower_discards_its_log_in_a_partition_epoch_and_may_repeat_its_request() -> None:
+    lab = Lab(3)
+    partitions = ((lab.create("t", (1, 2, 3)), 0, 0),)
+    requests = [DiscardLogs(node_id=node, broker_epoch=lab.epoch(node), partitions=partitions) for node in (2, 3, 2)]
+    assert [len(lab.call(request, replies.LogsDiscarded).partitions) for request in requests] == [1, 0, 1]
+    assert lab.partition("t").isr == (1, 3)
