@@ -181,7 +181,8 @@ def have_same_batches(first: bytes, second: bytes) -> bool | None:
 def differing_batches(first: bytes, second: bytes) -> set[tuple[int, int]]:
     """Return the base offsets and leader epochs at which neither log's batch has all records of the other one.
 
-    Compaction only removes records, so it does not explain that. This decodes batches, which may take seconds.
+    Compaction rarely explains that: one log must have removed a tombstone sooner, and a value later than the other.
+    This decodes batches, which may take seconds.
     """
     first_batches, second_batches = _batches_by_place(first), _batches_by_place(second)
     common = first_batches.keys() & second_batches.keys()

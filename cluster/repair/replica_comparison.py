@@ -12,7 +12,8 @@ Replicas compact independently, so the others may no longer have the same batch.
 batch, which a crash has left without a saved checksum. Compaction waits for such batches, so what it leaves is right.
 An unverified batch is *replaceable* if no replica confirms it, and a verified log has compacted it. That is no sign of
 a fault. A read of it fails only while that log answers, and this log is copied again when all others are in sync.
-If neither log is verified, the compacted batch may be the wrong one. So their records are compared.
+If neither log is verified, the compacted batch may be the wrong one, so their records are compared. If these do not
+match, both stay unverified and refuse reads in the same way, until a verified log answers or an operator has chosen.
 """
 
 import asyncio
@@ -53,15 +54,22 @@ class ComparisonResult(NamedTuple):
     """False if no replica has confirmed a batch, and one may still confirm or replace it."""
     verified_replicas: list[int]
     """The nodes whose logs have compacted a replaceable batch."""
+    unmatched_replicas: list[int]
+    """The nodes whose logs are unverified, too, and have records that compaction does not explain."""
+
+    @property
+    def refuses_reads(self) -> bool:
+        """Whether another log may have to replace this one."""
+        return bool(self.verified_replicas or self.unmatched_replicas)
 
 
 class _Answer(NamedTuple):
     """What one replica says about some batches."""
 
     copy: ReplicaCopy | None = None
-    """None if some batches could not be compared."""
-    contradicted: Collection[tuple[int, int]] = ()
-    """The base offsets and leader epochs at which it has other records."""
+    """None if it cannot say what it has now."""
+    unmatched: Collection[tuple[int, int]] = ()
+    """The base offsets and leader epochs whose records had to be compared, and were not found to match."""
 
 
 class ReplicaComparison:
@@ -94,24 +102,31 @@ class ReplicaComparison:
                 copy, _ = answers[node_id] = await ask(node_id, partition, own)
                 own = {place: crc for place, crc in own.items() if not (copy and copy.confirms(place, crc))}
         copies = {node_id: answer.copy for node_id, answer in answers.items() if answer.copy}
-        base_offsets = {place[0] for answer in answers.values() for place in own.keys() & answer.contradicted}
+        base_offsets = {
+            place[0] for place, crc in own.items() for copy in copies.values() if copy.contradicts(place, crc)
+        }
         contested = [header for header in headers if header.base_offset in base_offsets]
         unconfirmed = [place for place in own if place[0] in unverified and place[0] not in base_offsets]
         verified = [node_id for node_id, copy in copies.items() if any(map(copy.has_verified, unconfirmed))]
+        unmatched = [node_id for node_id, answer in answers.items() if set(unconfirmed).intersection(answer.unmatched)]
         # Two unverified logs must not wait for each other, so only the one with the whole batch does.
-        may_be_replaced = verified or any(
+        may_be_replaced = any(
             copy.may_have_compacted(place) and (copy.state.is_damaged or not own[place].is_compacted)
             for place in unconfirmed
             for copy in copies.values()
         )
         return ComparisonResult(
             range(contested[0].base_offset, contested[-1].next_offset) if contested else range(0),
-            is_complete=not may_be_replaced and (not own or len(copies) == len(answers)),
+            is_complete=not (verified or unmatched or may_be_replaced) and (not own or len(copies) == len(answers)),
             verified_replicas=verified,
+            unmatched_replicas=unmatched,
         )
 
-    async def replace_unverified(self, partition: Partition, verified_replicas: list[int]) -> str:
-        """Take the next step to replace a log with a replaceable batch, and return any obstacle. Raises OttlaError."""
+    async def replace_unverified(self, partition: Partition, result: ComparisonResult) -> str:
+        """Take the next step to replace a log that refuses reads, and return any obstacle. Raises OttlaError."""
+        if not (verified_replicas := result.verified_replicas):
+            others = _listed(result.unmatched_replicas)
+            return f"the records of node {others} do not match, and no replica with checksums answers. {_CHOOSE}"
         role, registration = partition.role, self._metadata.image.partition(*partition.identity)
         if isinstance(role, LeaderState):
             await self._hand_over(partition, verified_replicas)
@@ -158,7 +173,7 @@ class ReplicaComparison:
         copies = {other: copy for other, copy in answers.items() if copy is not None}
         for place, crc in batch_crcs(partition, headers).items():
             offset = place[0]
-            if any(copy.confirms(place, crc) for copy in copies.values()):
+            if crc.is_compacted or any(copy.confirms(place, crc) for copy in copies.values()):
                 continue
             votes = {other: copy.crcs[place] for other, copy in copies.items() if copy.contradicts(place, crc)}
             if majority := [other for other, vote in votes.items() if list(votes.values()).count(vote) > 1]:
@@ -169,7 +184,7 @@ class ReplicaComparison:
             if silent := answers.keys() - copies.keys():
                 return offset, f"another replica had other records there, and node {_listed(silent)} is silent"
             if any(copy.state.end_offset > offset for copy in copies.values()):
-                return offset, f"another replica had other records there, and none confirms these. {_CHOOSE}"
+                return offset, f"another replica had other records there, and no longer has them. {_CHOOSE}"
         return offsets.stop, ""
 
     async def _copy_again(self, partition: Partition, majority: list[int], intact: list[int]) -> str:
@@ -217,22 +232,23 @@ class ReplicaComparison:
         """Compare batches with those of one replica."""
         if (copy := await self._request_crcs(node_id, partition, range(min(own)[0], max(own)[0] + 1))) is None:
             return _Answer()
-        contradicted = {place for place, crc in own.items() if copy.contradicts(place, crc)}
-        different = [place for place in own.keys() & copy.crcs.keys() if not copy.confirms(place, own[place])]
-        undecided = sorted(
-            place[0]
-            for place in different
-            if place not in contradicted and place[0] in partition.offsets_to_verify and not copy.has_verified(place)
-        )
-        while undecided:
-            offsets = range(undecided[0], undecided[-1] + 1)
+        places = [
+            place
+            for place, crc in own.items()
+            if place in copy.crcs
+            and place[0] in partition.offsets_to_verify
+            and not (copy.confirms(place, crc) or copy.contradicts(place, crc) or copy.has_verified(place))
+        ]
+        unmatched = set[tuple[int, int]]()
+        while places:
+            offsets = range(places[0][0], places[-1][0] + 1)
             first = await self._copies.request_copy(Source(self._copies.node_id), partition, offsets, Content.BATCHES)
             second = await self._copies.request_copy(Source(node_id), partition, offsets, Content.BATCHES)
             if not (first and second and first.batches and second.batches):
-                return _Answer(None, contradicted)
-            contradicted |= await run_in_cpu_thread(differing_batches, first.batches, second.batches)
-            undecided = [offset for offset in undecided if offset >= min(first.next_offset, second.next_offset)]
-        return _Answer(copy, contradicted)
+                break
+            unmatched |= await run_in_cpu_thread(differing_batches, first.batches, second.batches)
+            places = [place for place in places if place[0] >= min(first.next_offset, second.next_offset)]
+        return _Answer(copy, unmatched.union(places))
 
     async def _request_crcs(self, node_id: int, partition: Partition, offsets: range) -> ReplicaCopy | None:
         """Return the CRCs that a replica has within these offsets, and its state; None if it cannot say so now."""

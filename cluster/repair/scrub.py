@@ -82,7 +82,7 @@ class Scrub:
         """Why each contested batch is not replaced yet."""
         self._has_contested = asyncio.Event()
         self._replaceable: dict[Partition, str] = {}
-        """The replicas that have a replaceable batch, and why each is not replaced yet."""
+        """The replicas that refuse to read an unverified batch, and why each is not replaced yet."""
         self._has_replaceable = asyncio.Event()
         self._save_lock = asyncio.Lock()
         self._config = config
@@ -142,11 +142,11 @@ class Scrub:
 
     async def compare_for_read(self, partition: Partition, headers: Sequence[BatchHeader]) -> bool:
         """Compare the unverified batches of a read, which waits meanwhile. If no replica answers, it gets them."""
-        return not (await self._compare(partition, headers, has_reader=True)).verified_replicas
+        return not (await self._compare(partition, headers, has_reader=True)).refuses_reads
 
     async def compare_for_search(self, partition: Partition) -> bool:
         """Compare all unverified batches at once, as far as other replicas answer. Raises the errors of a read."""
-        return not await self._compare_log(partition, has_reader=True)
+        return await self._compare_log(partition, has_reader=True) is None
 
     async def run_scrubs(self) -> None:
         """Scrub at the configured interval and on request, and resolve contested batches, until cancelled."""
@@ -191,11 +191,11 @@ class Scrub:
                     logging.WARNING, "a log is compared later", partition=partition.name, error=str(error)
                 )
 
-    async def _compare_log(self, partition: Partition, *, has_reader: bool = False) -> list[int]:
+    async def _compare_log(self, partition: Partition, *, has_reader: bool = False) -> ComparisonResult | None:
         """Compare the unverified batches, as far as the other replicas answer. Raises the errors of a read.
 
-        It ends at a replaceable batch, and returns the replicas that have compacted that. Without a reader, it also
-        ends at any other batch that must be compared again later.
+        It ends at a result that refuses reads, and returns that. Without a reader, it also ends at any other batch
+        that must be compared again later.
         """
         opened, start = partition.log, 0
         while self._comparison.has_other_replicas(partition):
@@ -204,12 +204,13 @@ class Scrub:
             if first >= (end := min(offsets.stop, opened.log_end_offset)):
                 break
             if (start := max(start, first)) >= end:
-                return []
+                return None
             headers = [header for header in await read_headers(opened, start) if header.base_offset < offsets.stop]
             result = await self._compare(partition, headers, has_reader=has_reader)
-            must_continue = has_reader and not result.verified_replicas and self._comparison.may_get_answers(partition)
-            if not result.is_complete and not must_continue:
-                return result.verified_replicas
+            if result.refuses_reads:
+                return result
+            if not result.is_complete and not (has_reader and self._comparison.may_get_answers(partition)):
+                return None
             next_offset = headers[-1].next_offset if headers else offsets.stop
             # Another comparison may have got further meanwhile.
             if result.is_complete and start == first and opened.unverified_offsets == offsets:
@@ -217,7 +218,7 @@ class Scrub:
             start = next_offset
             await asyncio.sleep(0 if has_reader else self._allowed_s(sum(header.size for header in headers)))
         opened.unverified_offsets = range(0)
-        return []
+        return None
 
     async def _resolve_contested(self) -> None:
         while self._contested() or await self._has_contested.wait():
@@ -237,8 +238,8 @@ class Scrub:
             for partition in list(self._replaceable):
                 try:
                     is_current = self._replicas.partitions.get(partition.identity) is partition
-                    if is_current and (verified := await self._compare_log(partition, has_reader=True)):
-                        self._replaceable[partition] = await self._comparison.replace_unverified(partition, verified)
+                    if is_current and (result := await self._compare_log(partition, has_reader=True)):
+                        self._replaceable[partition] = await self._comparison.replace_unverified(partition, result)
                     else:
                         del self._replaceable[partition]
                 except OttlaError as error:
@@ -319,7 +320,7 @@ class Scrub:
             self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
             partition.log.contested_offsets = _covering(partition.log.contested_offsets, offsets)
             self._has_contested.set()
-        if result.verified_replicas:
+        if result.refuses_reads:
             self._replaceable.setdefault(partition, "")
             self._has_replaceable.set()
         return result

@@ -45,7 +45,7 @@ class TopicIdPartition(NamedTuple):
 class Comparison(Protocol):
     """Compares unverified batches with the other replicas, and adds any difference to `contested_offsets`.
 
-    The result is False if only another replica, which has compacted them, is known to be right there.
+    The result is False if compaction has made them differ from those of a replica that may have to replace them.
     """
 
     async def compare_for_read(self, partition: "Partition", headers: Sequence[BatchHeader]) -> bool:
@@ -503,8 +503,8 @@ class Partition:
 
     def _replaceable_error(self) -> SegmentDamagedError:
         return SegmentDamagedError(
-            f"node {self._node_id} cannot verify its records of {self.name} after a crash, because the other replicas "
-            "have compacted them: try again, and see `ottla cluster check`"
+            f"node {self._node_id} cannot verify its records of {self.name} after a crash, because a replica has "
+            "compacted them: try again, and see `ottla cluster check`"
         )
 
     def _require_uncontested(self) -> None:

@@ -47,6 +47,13 @@ def misdirect(cluster: ReplicatedTopic, node_id: int, offset: int = 10, *, looks
     disk.patch(path, position + CRC_AT, foreign[CRC_AT:])
 
 
+def misdirect_the_last_batch(cluster: ReplicatedTopic, node_id: int) -> None:
+    """Change the value "29", whether its batch is compacted or not."""
+    disk, path = cluster.node(node_id).disk, cluster.segment_paths(node_id)[-1]
+    *_, (position, header) = iter_headers(disk.files()[path])
+    disk.patch(path, position, seal(header, disk.files()[path][position + HEADER_BYTES :].replace(b"29", b"yy")))
+
+
 async def misdirect_during_a_crash(cluster: ReplicatedTopic, node_id: int, absent: Collection[int] = ()) -> None:
     """No checkpoint covers the replaced batch yet."""
     await cluster.fill(range(30))
@@ -258,7 +265,7 @@ async def test_two_unverified_logs_do_not_wait_for_each_other() -> None:
 
 
 async def crash_with_a_whole_and_a_compacted_batch(cluster: ReplicatedTopic) -> None:
-    """Neither node 1 nor node 4 has a checksum of its batch at offset 28, and node 2, which has, is no replica."""
+    """Neither node 1 nor node 4 has a checksum of its batch at offset 28. They replace node 2, which has."""
     await compact_during_a_crash_of_node_1(cluster)
     await cluster.change_assignment(4, 1)
     await until(lambda: 4 in cluster.registration.isr, LIMIT_S, "the new replica")
@@ -270,18 +277,37 @@ async def test_two_unverified_logs_compare_the_records_of_a_compacted_batch(wron
     async with replicated_topic((2, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=5) as cluster:
         await crash_with_a_whole_and_a_compacted_batch(cluster)
         await cluster.kill(2)
-        disk, path = cluster.node(wrong).disk, cluster.segment_paths(wrong)[-1]
-        *_, (position, header) = iter_headers(disk.files()[path])
-        disk.patch(path, position, seal(header, disk.files()[path][position + HEADER_BYTES :].replace(b"29", b"yy")))
+        misdirect_the_last_batch(cluster, wrong)
         await cluster.start(1, 4)
         await asyncio.sleep(120)
         last_values = {node_id: values_of(cluster.replica_on(node_id).log)[-1] for node_id in (1, 4)}
         assert last_values == {wrong: b"yy", 5 - wrong: b"29"}
         assert contested_logs(cluster) == 2
-        with pytest.raises(SegmentDamagedError, match="different records at the offsets 28 to 29"):
+        with pytest.raises(SegmentDamagedError, match="cannot verify"):
             await cluster.fetch_once(28)
         await cluster.move_to(5 - wrong)
         assert (await cluster.read())[29] == "29"
+
+
+@pytest.mark.parametrize("delay_s", [0, 60])
+async def test_a_verified_log_replaces_two_unverified_ones_whose_records_do_not_match(delay_s: int) -> None:
+    async with replicated_topic((2, 1), COMPACTED | {"min.insync.replicas": "1"}, nodes=4) as cluster:
+        await compact_during_a_crash_of_node_1(cluster)
+        await cluster.change_assignment(2, 1, 4)
+        await until(lambda: 4 in cluster.registration.isr, LIMIT_S, "the new replica")
+        await cluster.node(4).kill()
+        misdirect_the_last_batch(cluster, 4)
+        if delay_s:
+            cluster.pause(2)
+        for node_id in 1, 4:
+            cluster.node(node_id).start()
+        await until(lambda: cluster.node(1).serves and cluster.node(4).serves, LIMIT_S, "the start")
+        if delay_s:
+            await asyncio.sleep(delay_s)
+            assert contested_logs(cluster) == 2
+            cluster.resume(2)
+        await until_has_the_compacted_log(cluster, 1)
+        await until_has_the_compacted_log(cluster, 4)
 
 
 async def test_two_followers_replace_their_logs_one_after_the_other() -> None:
