@@ -92,3 +92,21 @@ async def test_a_coordinator_that_learns_late_of_a_deletion_keeps_the_offsets_of
         await until(lambda: offsets_log.high_watermark == offsets_log.log.log_end_offset, 5, "any tombstone")
         assert cluster.leader(OFFSETS_TOPIC).node_id == late
         assert await cluster.offset() == 2
+
+
+async def test_old_offsets_are_hidden_until_enough_replicas_are_in_sync_to_delete_them() -> None:
+    async with backed_up_cluster(3, url="") as cluster:
+        await cluster.create({})
+        await cluster.commit_offset(4)
+        await cluster.configure({"min.insync.replicas": "3"}, OFFSETS_TOPIC)
+        coordinator = cluster.leader(OFFSETS_TOPIC)
+        follower = next(node_id for node_id in cluster.ids if node_id != coordinator.node_id)
+        await cluster.kill(follower)
+        await until(lambda: not cluster.replica(OFFSETS_TOPIC).leader().has_enough_replicas, LIMIT_S, "a smaller ISR")
+        await cluster.change(DeleteTopics(names=(TOPIC,)))
+        await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((coordinator.node_id,),)),)))
+        await coordinator.metadata.applied(cluster.broker.image.offset)
+        offsets = coordinator.coordinators.shard("g").require_loaded().offsets
+        assert (await cluster.offset(), len(offsets.of("g"))) == (-1, 1)
+        await cluster.start(follower)
+        await until(lambda: not offsets.of("g"), 5, "the tombstone")

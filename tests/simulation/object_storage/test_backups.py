@@ -100,6 +100,7 @@ async def test_compaction_revives_no_key_and_shrinks_the_backup() -> None:
         for first in range(2, 42, 10):
             await source.fill(range(first, first + 10))
             await asyncio.sleep(1)
+        assert len(await source.records()) == 42, "compaction must wait for the uploads"
         source.stores.is_down = False
         await source.back_up()
         await source.restore(topic=TOPIC, new_name="copy")
@@ -255,7 +256,9 @@ async def test_objects_whose_commits_are_lost_with_the_quorum_are_found() -> Non
 async def test_a_folder_without_its_mount_gets_no_objects() -> None:
     async with backed_up_cluster(url="file:///backup") as cluster:
         await cluster.create(TIERED)
-        await cluster.back_up()
+        # The second restore point finds the folder mounted, which must not count for later uploads.
+        for _ in range(2):
+            await cluster.back_up()
         cluster.stores.objects.clear()
         await cluster.fill(range(20))
         with pytest.raises(OttlaError, match="the backup is gone"):
