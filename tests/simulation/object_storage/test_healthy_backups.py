@@ -394,3 +394,27 @@ async def test_a_node_that_sees_another_store_commits_no_upload_and_confirms_no_
         assert not any(loss.needs_operator for loss in (await cluster.broker.object_storage.status()).losses)
         await restart_with_store(cluster, node_id, cluster.stores)
         await assert_restorable(cluster, numbered(range(80)))
+
+
+async def test_an_upload_that_misses_its_predecessor_has_a_large_store_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only a listing finds the loss of the idle partition."""
+    monkeypatch.setattr(restore_points, "LISTED_WITH_POINT_MAX", 0)
+    async with backed_up_cluster() as cluster:
+        await cluster.create({}, partitions=2)
+        for number in range(2):
+            await cluster.fill(range(40), number=number)
+        await cluster.back_up()
+        await cluster.restart_all()
+        await cluster.back_up()
+        await cluster.until_healthy()
+        for key in cluster.objects():
+            del cluster.stores.objects[key]
+        await cluster.fill(range(40, 80))
+        await cluster.back_up()
+        await cluster.until_healthy()
+        async with restored(cluster) as successor:
+            await successor.until_independent()
+            assert [await successor.read(number=number) for number in (0, 1)] == [
+                numbered(range(80)),
+                numbered(range(40)),
+            ]
