@@ -481,3 +481,14 @@ async def test_a_copy_with_a_lower_offset_or_epoch_changes_nothing(offset: int, 
     with pytest.raises(UnusableCopyError, match="cannot follow offset 6 of epoch 2"):
         await log.repair.repair_segment(5, copies, 0)
     assert (disk_of(log).files(), log.repair.damaged_offsets()) == (before, [range(7, 8)])
+
+
+async def test_a_read_checks_the_leader_epoch_where_it_compares_no_sums() -> None:
+    log = PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig(index_interval_bytes=1 << 20), now_ms=NOW_MS)
+    first = batch(b"a")
+    for data in first, batch(b"b"):
+        log.append_as_leader(data, 0, NOW_MS)
+    last_byte_of_the_epoch = 15
+    disk_of(log).flip_bit(log.segments[0].path, len(first) + last_byte_of_the_epoch, 0)
+    with pytest.raises(LogDamagedError):
+        log.read(1, 1000, end_offset=2, reads=BLOCKING)
