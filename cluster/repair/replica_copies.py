@@ -31,7 +31,7 @@ from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.node_log import get_logger
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import BatchHeader, iter_headers
-from ottla.storage.disk_reads import read_without_blocking
+from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import CopyAwaitedError, DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
 from ottla.storage.log_repair import CopiedBatches
 from ottla.storage.partition_log import PartitionLog
@@ -89,8 +89,13 @@ KEEP_COPY: RpcMethod[KeepCopy, None] = RpcMethod("KeepCopy", KeepCopy, type(None
 
 async def read_headers(opened: PartitionLog, offset: int) -> list[BatchHeader]:
     """Return the headers of a log's next batches, contested or not. Raises the errors of a read."""
-    batches = await read_without_blocking(partial(opened.read, offset, READ_BYTES, end_offset=opened.log_end_offset))
-    return [header for _, header in iter_headers(batches)]
+
+    def read(reads: DiskReads) -> memoryview:
+        # Either end of the log may move past the offset while a thread reads.
+        start = min(max(offset, opened.local_start_offset), opened.log_end_offset)
+        return opened.read(start, READ_BYTES, end_offset=opened.log_end_offset, reads=reads)
+
+    return [header for _, header in iter_headers(await read_without_blocking(read))]
 
 
 def batch_crcs(partition: Partition, headers: Iterable[BatchHeader]) -> BatchCrcs:

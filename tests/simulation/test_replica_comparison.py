@@ -2,7 +2,8 @@
 
 import asyncio
 from collections.abc import Collection
-from unittest.mock import AsyncMock, patch
+from itertools import chain, repeat
+from unittest.mock import DEFAULT, AsyncMock, patch
 
 import pytest
 from msgspec.structs import replace
@@ -21,7 +22,7 @@ from ottla.lab.sim_cluster import until
 from ottla.records.batch import CRC_AT, DELETE_HORIZON_BIT, HEADER_BYTES, iter_headers, parse_header, seal
 from ottla.records.record import BatchBuilder
 from ottla.storage import log_checkpoint
-from ottla.storage.errors import SegmentDamagedError
+from ottla.storage.errors import NotCachedError, SegmentDamagedError
 from ottla.storage.log_maintenance import COMPACTED_CHECKPOINT_MS
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S, URL
@@ -467,6 +468,19 @@ async def test_a_search_by_time_compares_what_follows_a_batch_that_nobody_confir
         by_time = await cluster.leader(TOPIC).offsets.find(ANYBODY, TOPIC, 0, OffsetQuery.MAX_TIMESTAMP, -1)
         assert isinstance(by_time.error, SegmentDamagedError)
         assert cluster.replica().log.unverified_offsets == range(8, 30)
+
+
+@pytest.mark.usefixtures("only_reads_compare")
+async def test_a_search_by_time_goes_on_if_records_are_deleted_while_its_comparison_waits_for_the_disk() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await misdirect_during_a_crash(cluster, 3)
+        await lead_with(cluster, *NODES)
+        await cluster.offset_of(OffsetQuery.LATEST)
+        log = cluster.replica().log
+        results = chain([NotCachedError(lambda: cluster.delete_before(20))], repeat(DEFAULT))
+        with patch.object(log, "read", wraps=log.read, side_effect=results):
+            by_time = await cluster.leader(TOPIC).offsets.find(ANYBODY, TOPIC, 0, OffsetQuery.TIMESTAMP, 0)
+        assert (by_time.error, by_time.offset) == (None, 20)
 
 
 async def test_two_replicas_that_are_wrong_at_different_offsets_are_both_copied_again() -> None:
