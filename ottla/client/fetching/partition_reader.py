@@ -126,13 +126,15 @@ class PartitionReader:
         self.positions: dict[TopicPartition, ReadPosition] = {}
         self.arrived = asyncio.Event()
         self._download = None if values is None else ValueDownload(values, background, self.arrived)
-        self.error: Exception | None = None
+        self._errors: dict[TopicPartition | None, Exception] = {}
+        """The pending errors: one about the position in each partition, and one about anything else."""
         self.last_error: Exception | None = None
 
     def assign(self, partitions: Sequence[TopicPartition], start: Start) -> None:
         """Fetch these partitions, and no others. New ones start at `start`."""
         for gone in sorted(set(self.positions) - set(partitions)):
             self._unsubscribe(gone, self.positions.pop(gone))
+            self._errors.pop(gone, None)
             self.uncommitted.note_unassigned(gone)
         for where in partitions:
             if where not in self.positions:
@@ -143,6 +145,7 @@ class PartitionReader:
         """Continue a partition at another position."""
         position = self.assigned(where)
         self._unsubscribe(where, position)
+        self._errors.pop(where, None)
         paused = position.paused
         self.positions[where] = self._read_position(start)
         self.positions[where].paused = paused
@@ -276,17 +279,16 @@ class PartitionReader:
         self._unsubscribe(where, position)
         self._needs_subscription.set()
         offset = max(offsets.start, position.next_offset)
-        self.fail(UnreadableRecordsError(*where, offset, offsets.stop, str(error)))
+        self.fail(UnreadableRecordsError(*where, offset, offsets.stop, str(error)), where)
 
     def raise_error(self) -> None:
         """Raise a pending error once."""
-        if self.error is not None:
-            error, self.error = self.error, None
-            raise error
+        if self._errors:
+            raise self._errors.pop(next(iter(self._errors)))
 
-    def fail(self, error: Exception) -> None:
-        """Let the next poll raise this error."""
-        self.error = error
+    def fail(self, error: Exception, where: TopicPartition | None = None) -> None:
+        """Let a poll raise this error. One about the position in partition `where` ends with that position."""
+        self._errors[where] = error
         self.arrived.set()
 
     async def run_subscriptions(self) -> None:
@@ -378,7 +380,7 @@ class PartitionReader:
             return
         if error.code == ErrorCode.OFFSET_OUT_OF_RANGE:
             if self._reset == "error":
-                self.fail(error)
+                self.fail(error, where)
                 return
             position.next_offset, position.spec = -1, OffsetSpec(self._reset)
         elif not error.retriable:
@@ -442,12 +444,13 @@ class PartitionReader:
                 position.next_offset = committed.offset
             elif self._reset != "error":
                 position.spec = OffsetSpec(self._reset)
-            else:
+            elif self.positions.get(where) is position:
                 self.fail(
                     NoOffsetError(
                         f"the group has no committed offset for {where.topic}-{where.partition}, auto_offset_reset is "
                         f"'error': call seek, commit an offset, or use 'earliest' or 'latest'"
-                    )
+                    ),
+                    where,
                 )
 
     def _subscribe(self, where: TopicPartition) -> None:
