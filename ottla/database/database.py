@@ -77,8 +77,14 @@ class Database:
                 return await connection.run_sync(work, *args, **kwargs)
 
         def transaction() -> T:
-            with engine.begin() as connection:
-                return work(connection, *args, **kwargs)
+            pool = engine.pool
+            try:
+                with engine.begin() as connection:
+                    return work(connection, *args, **kwargs)
+            finally:
+                # This thread outlasts a cancelled call. `Engine.dispose` closes no connection that is in use.
+                if engine.pool is not pool:
+                    pool.dispose()
 
         return await asyncio.get_running_loop().run_in_executor(self._threads, copy_context().run, transaction)
 

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 import pytest
-from sqlalchemy import create_engine, inspect
+from sqlalchemy import Connection, Engine, create_engine, event, inspect
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from ottla.database import Database
@@ -64,3 +64,15 @@ def test_without_sqlalchemy_the_extra_is_named() -> None:
     program = "import sys; sys.modules['sqlalchemy'] = None; import ottla.database"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert "pip install 'ottla[database]'" in done.stderr
+
+
+def test_a_transaction_that_outlasts_its_engine_closes_its_connection(engine: Engine) -> None:
+    """The thread of a cancelled call goes on while the program stops."""
+    closed = []
+    event.listen(engine, "close", lambda connection, _: closed.append(connection))
+
+    def dispose(connection: Connection) -> object:
+        engine.dispose()
+        return connection.connection.dbapi_connection
+
+    assert [asyncio.run(Database(engine).run(dispose))] == closed
