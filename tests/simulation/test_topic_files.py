@@ -123,7 +123,8 @@ def acls(draw: st.DrawFn) -> Acl:
     return AclFields(kind, *pattern, principal, host, *rest).to_acl()
 
 
-RATES = {"producer_byte_rate": st.integers(1, 2**53).map(float), "request_percentage": st.floats(0.001, 1e9)}
+RATES = {"producer_byte_rate": st.integers(1, 2**53).map(float), "request_percentage": st.floats(1e4, 1e9)}
+"""A lower percentage would throttle the test's own client, depending on the speed of the machine."""
 CONTENTS = st.builds(
     Content,
     st.fixed_dictionaries({}, optional=DEFAULTS),
@@ -138,6 +139,7 @@ CONTENTS = st.builds(
             st.dictionaries(st.sampled_from(["user", "client-id"]), st.none() | NAMES, min_size=1),
             st.fixed_dictionaries({}, optional=RATES),
         )
+        | st.tuples(st.just({"user": "eve"}), st.fixed_dictionaries({"request_percentage": st.floats(0.001, 1e4)}))
         | st.tuples(st.sampled_from([{"ip": None}, {"ip": "::1"}]), st.just({"connection_creation_rate": 5.0})),
         max_size=3,
     ),
