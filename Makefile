@@ -53,7 +53,7 @@ chaos: setup     ## real nodes under faults for five minutes; writes chaos-repor
 simulate: setup  ## simulated nodes under random faults; SEEDS=... for how many, SEED=... for the first
 	@$(BIN)/ottla simulate --seeds $(SEEDS) $(if $(SEED),--seed $(SEED))
 
-test: setup      ## the fast tests: 5 minutes on two cores; ONLY=tests/kraft for one folder; .ci/run runs more
+test: setup      ## the fast tests: 10 minutes on two cores; ONLY=tests/kraft for one folder; .ci/run runs more
 	OTTLA_TEST_SCALE=0.1 $(TEST) --level test --ignore=tests/tidy $(MORE) $(or $(ONLY),tests)
 
 coverage: setup  ## the branches of kraft, storage and replication that no fast test reaches; writes build/coverage/html
