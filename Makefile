@@ -16,6 +16,11 @@ JOBS ?= $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
 MORE ?=
 # Byte code is written even where the environment forbids it: else each worker recompiles all tests.
 TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
+TEST_UNMARKED = OTTLA_TEST_SCALE=0.1 $(TEST) --level test --ignore=tests/tidy $(MORE)
+# What `make test` runs: the core, some simulated clusters, and real processes with a failover and both kinds of clients.
+CORE_TESTS = $(addprefix tests/, integration/test_failover.py integration/test_api.py compat/clients/test_clients.py \
+	simulation/test_elections_after_outages.py simulation/test_transcripts.py kraft paper storage cluster \
+	ottla/client ottla/common ottla/records ottla/retries ottla/wire)
 # The code for Linux is unreachable on other systems.
 MYPY_FOR = $(BIN)/mypy --no-warn-unreachable --platform
 # What runs on Windows.
@@ -24,7 +29,7 @@ CLIENTS = __main__ app bench certificates cli client common.child_process common
 # Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
 LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)
 
-.PHONY: help setup demo day chaos simulate test coverage fuzz mutants lock lowest check proto wire docs site screenshots bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test test-rest coverage fuzz mutants lock lowest check proto wire docs site screenshots bench bench-against compare clean
 help:            ## list the targets
 	@awk -F ':[^#]*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
@@ -53,8 +58,11 @@ chaos: setup     ## real nodes under faults for five minutes; writes chaos-repor
 simulate: setup  ## simulated nodes under random faults; SEEDS=... for how many, SEED=... for the first
 	@$(BIN)/ottla simulate --seeds $(SEEDS) $(if $(SEED),--seed $(SEED))
 
-test: setup      ## the fast tests: 10 minutes on two cores; ONLY=tests/kraft for one folder; .ci/run runs more
-	OTTLA_TEST_SCALE=0.1 $(TEST) --level test --ignore=tests/tidy $(MORE) $(or $(ONLY),tests)
+test: setup      ## the tests of the core: 3 minutes on two cores; ONLY=tests/kraft for any one folder
+	$(TEST_UNMARKED) $(or $(ONLY),$(CORE_TESTS))
+
+test-rest: setup ## the other fast tests: 6 minutes on two cores; .ci/run runs both targets, and more
+	$(TEST_UNMARKED) $(CORE_TESTS:%=--ignore=%) tests
 
 coverage: setup  ## the branches of kraft, storage and replication that no fast test reaches; writes build/coverage/html
 	@$(INSTALL) --group coverage

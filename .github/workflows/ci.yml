@@ -31,7 +31,7 @@ jobs:
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
           python-version: "3.11"
-      - run: make demo test
+      - run: make demo test test-rest
   # This runner has no Linux containers, and so no node. The nightly stage `windows` tests the clients with nodes.
   windows:
     runs-on: windows-2025

@@ -37,7 +37,7 @@ def opened(listener: Any, group: str, topic: str) -> Stream:
         assert stream.ended.code() is grpc.StatusCode.UNAVAILABLE
 
 
-# With its copies on three in-memory disks, `make test` would not fit into 2 GB.
+# With its copies on three in-memory disks, `make test-rest` would not fit into 2 GB.
 @pytest.mark.level("nightly")
 def test_the_largest_record_is_delivered_and_can_be_given_up(ottla_cluster: Cluster) -> None:
     limit = str(MAX_MESSAGE_BYTES)
