@@ -1,4 +1,4 @@
-# The image of every node. The base image must have Python 3.11 or newer, and pip.
+# The image of every node. The base image must have Python 3.11 or newer, pip and apt.
 ARG PYTHON_IMAGE=python:3.14-slim
 
 # This stage has no sources, so a change of the code neither repeats it nor changes its large layer.
@@ -7,6 +7,10 @@ FROM ${PYTHON_IMAGE} AS dependencies
 RUN groupadd --system --gid 999 ottla \
  && useradd --system --uid 999 --gid 999 --home-dir /var/lib/ottla --create-home ottla \
  && chmod 750 /var/lib/ottla
+# Many health checks of Kafka's containers call `nc -z`.
+RUN apt-get update -qq \
+ && apt-get install -qq -y --no-install-recommends netcat-openbsd >/dev/null \
+ && rm -rf /var/lib/apt/lists/*
 ENV PATH=/opt/ottla/bin:$PATH PYTHONUNBUFFERED=1
 COPY pyproject.toml constraints.txt /usr/share/ottla/
 # Ottla never loads the removed files: CEL's extensions (47 MB), and zstandard's backend for PyPy (12 MB).
@@ -32,8 +36,22 @@ FROM dependencies
 COPY --from=package /package/opt/ottla /opt/ottla
 COPY deploy/docker/ready /usr/local/bin/ottla-ready
 COPY deploy/docker/node.toml /etc/ottla/node.toml
-# The usual values of Kafka's log.dirs. A new volume takes the owner of the folder at which it is mounted.
-RUN install -d -o ottla -g ottla -m 750 /var/lib/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs
+COPY deploy/docker/entrypoint /usr/local/bin/ottla-entrypoint
+COPY deploy/docker/kafka-tool /usr/local/lib/ottla/kafka-tool
+# Kafka's scripts and data folders, where the images of Confluent, Apache, Bitnami and wurstmeister have them.
+# A new volume takes the owner of the folder at which it is mounted.
+RUN set -e; \
+    tools=$(python -c 'from ottla.cli.kafka import TOOLS; print(*TOOLS)'); \
+    for folder in /usr/bin /opt/kafka/bin /opt/bitnami/kafka/bin; do \
+      mkdir -p $folder; \
+      for tool in $tools; do \
+        ln -s /usr/local/lib/ottla/kafka-tool $folder/$tool; \
+        ln -s /usr/local/lib/ottla/kafka-tool $folder/$tool.sh; \
+      done; \
+    done; \
+    install -d -o ottla -g ottla /var/lib/kafka /bitnami /bitnami/kafka /kafka; \
+    install -d -o ottla -g ottla -m 750 /var/lib/kafka/data /bitnami/kafka/data /kafka/data /kafka/kafka-logs \
+      /tmp/kraft-combined-logs /tmp/kafka-logs
 # Kubernetes can check `runAsNonRoot` only for a number.
 USER 999:999
 WORKDIR /var/lib/ottla
@@ -43,5 +61,5 @@ EXPOSE 8080 9090 9092 9190 10190
 # A busy laptop may need minutes for the first start; the first success ends that period.
 # One slow response of a busy host is tolerated. A node that stops serving is reported as unhealthy within 15 s.
 HEALTHCHECK --interval=4s --timeout=5s --start-period=5m --retries=2 CMD ["ottla-ready"]
-ENTRYPOINT ["ottla"]
+ENTRYPOINT ["ottla-entrypoint"]
 CMD ["server", "--config", "/etc/ottla/node.toml"]

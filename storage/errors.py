@@ -1,5 +1,6 @@
 """Errors of partition logs."""
 
+import os
 from collections.abc import Awaitable, Callable
 
 from ottla.errors import ErrorCode, OttlaError
@@ -114,3 +115,12 @@ class NotCachedError(Exception):
     def __init__(self, load: Callable[[], Awaitable[None]]) -> None:
         super().__init__()
         self.load = load
+
+
+def write_permission_advice() -> str:
+    """Say how to make a data directory writable. A container's user is known to its host only by number."""
+    user_id = os.getuid()
+    return (
+        f"the node runs with user id {user_id}. Give that user the folder (`sudo chown -R {user_id} FOLDER`, on the "
+        "host if it is a bind mount), or use another folder"
+    )

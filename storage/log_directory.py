@@ -28,7 +28,7 @@ from ottla.storage import checkpoint, clean_stop
 from ottla.storage.clean_stop import CleanStop
 from ottla.storage.disk import Disk, DiskFile, DiskLock
 from ottla.storage.disk_reserve import with_reserve
-from ottla.storage.errors import DataDirectoryError, LogOfflineError, UnreadableFileError
+from ottla.storage.errors import DataDirectoryError, LogOfflineError, UnreadableFileError, write_permission_advice
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.segment_files import SegmentFiles
@@ -113,8 +113,7 @@ class LogDirectory:
             lock = with_reserve(disk, partial(disk.lock, LOCK_FILE))
         except OSError as error:
             raise DataDirectoryError(
-                f"the data directory is not writable: {error}; give this user write permission there, or set another "
-                "folder"
+                f"the data directory is not writable: {error}; {write_permission_advice()}"
             ) from error
         try:
             meta = await _claim(disk, NodeMeta(node_id, None, is_translated))

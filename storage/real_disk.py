@@ -21,7 +21,7 @@ from ottla.common.fsync import sync_file
 from ottla.records.buffer import Buffer
 from ottla.storage.background import BackgroundThread
 from ottla.storage.disk import DISK_FULL_ERRNOS, NO_DESCRIPTORS, DiskFile, DiskLock
-from ottla.storage.errors import DataDirectoryError
+from ottla.storage.errors import DataDirectoryError, write_permission_advice
 from ottla.storage.file_removal import remove_path
 from ottla.storage.file_sync import have_syncfs, sync_data, sync_file_system, sync_path, write_data
 from ottla.storage.sync_threads import SyncThreads
@@ -203,8 +203,7 @@ class RealDisk:
             self._root_fd = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
             raise DataDirectoryError(
-                f"data directory {self.root} can't be used: {error.strerror}; name a folder that user {os.getuid()} "
-                "can write to"
+                f"data directory {self.root} can't be used: {error.strerror}; {write_permission_advice()}"
             ) from error
         self._sync_threads = SyncThreads(SYNC_THREADS)
         self._threads = ThreadPoolExecutor(WORK_THREADS, thread_name_prefix="disk")

@@ -34,6 +34,7 @@ from ottla.cluster.node.access.security_removal import record_access_controls, r
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
+from ottla.cluster.node.initial_topics import InitialTopics
 from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.node.node_access import NodeAccess
 from ottla.cluster.node.node_events import NodeEvents
@@ -46,7 +47,7 @@ from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.cgroup_limits import memory_share
-from ottla.cluster.settings.data_directory import is_outside_volume
+from ottla.cluster.settings.data_directory import NodeFiles
 from ottla.cluster.settings.endpoints import (
     PEER,
     Endpoint,
@@ -241,6 +242,7 @@ class Node:
         network: NodeNetwork,
     ) -> None:
         lifecycle, counters, streams = Lifecycle(broker), http.counters, http.console.client_streams
+        topics = InitialTopics(broker, self._config.translation.topics if self._config.translation else ())
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(lifecycle.run_broker())
             for listener in node_listeners.grpc:
@@ -252,10 +254,11 @@ class Node:
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
             background = [
                 tasks.create_task(self._announce(broker, node_listeners, counters.loop_delays)),
+                tasks.create_task(topics.create_topics()),
                 tasks.create_task(self._stop_when_safe(broker)),
                 tasks.create_task(self._stop_on_request(broker, lifecycle, node_listeners)),
                 *(
-                    tasks.create_task(self._open_kafka_listener(broker, kafka, services))
+                    tasks.create_task(self._open_kafka_listener(broker, kafka, services, topics))
                     for kafka in node_listeners.kafka
                 ),
             ]
@@ -272,13 +275,17 @@ class Node:
             for task in background:
                 task.cancel()
 
-    async def _open_kafka_listener(self, broker: Broker, listener: KafkaListener, services: KafkaServices) -> None:
+    async def _open_kafka_listener(
+        self, broker: Broker, listener: KafkaListener, services: KafkaServices, topics: InitialTopics
+    ) -> None:
         """Open a Kafka listener once the node is unfenced. Kafka clients regard topics missing from metadata as
         deleted.
         """
         await broker.lease.unfenced.wait()
         if self._access is not None:
             await self._access.ready.wait()
+        # A client that came first would create these topics automatically, with other settings.
+        await topics.attempted.wait()
         await listener.run(self._platform.wrap_responder(listener, dispatcher(services, listener.unsent)))
 
     async def _announce(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
@@ -436,9 +443,9 @@ def _log_settings(config: NodeConfig) -> None:
             log.info("Kafka's settings translated", change=note)
         for risk in config.translation.risks:
             log.warning(risk)
-        if is_outside_volume(config.log_dir):
+        if NodeFiles().is_outside_volume(config.log_dir, anonymous_counts=False):
             log.warning(
-                "the data directory is outside a volume, so the data is lost when the container is recreated",
+                "the data directory is outside a named volume, so the data is lost when the container is removed",
                 hint=f"mount a volume at {config.log_dir}",
             )
     if config.ignored_keys:

@@ -17,7 +17,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers.network import PeerNetwork
 from ottla.common.node_log import get_logger
 from ottla.storage.disk import Disk
-from ottla.storage.errors import DataDirectoryError
+from ottla.storage.errors import DataDirectoryError, write_permission_advice
 
 log = get_logger("node")
 
@@ -112,8 +112,7 @@ class HostPlatform:
             root.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
         except OSError as error:
             raise DataDirectoryError(
-                f"log.dir {root} cannot be created: {error.strerror}; grant this user permission, or choose another "
-                "folder"
+                f"log.dir {root} cannot be created: {error.strerror}; {write_permission_advice()}"
             ) from None
         if root.stat().st_mode & (stat.S_IROTH | stat.S_IXOTH):
             log.warning(

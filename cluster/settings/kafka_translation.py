@@ -1,21 +1,32 @@
-"""Translates the listeners, roles and voters of a Kafka node (KRaft) to those of an Ottla node. Pure.
+"""Translates the listeners, roles and voters of a Kafka node to those of an Ottla node. Pure.
 
 Kafka's listeners have free names, and other settings say what they are for. In Ottla, the name says it.
+A broker without `process.roles` was configured for ZooKeeper. Its settings name no other broker, so it runs standalone.
 """
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.settings.initial_topics import parse_topics
 from ottla.cluster.settings.listener_overrides import PREFIX, split_override
 from ottla.cluster.settings.loopback import is_loopback
-from ottla.cluster.settings.sources import GivenSetting
+from ottla.cluster.settings.sources import ENVIRONMENT, GivenSetting
 from ottla.kraft.metadata.kafka_settings import is_ignored
+from ottla.kraft.metadata.requests import NewTopic
 
+_OLD_ADDRESS_KEYS = ("host.name", "port", "advertised.host.name", "advertised.port")
+"""Before Kafka 3, a broker could have these instead of listeners."""
+_TOPICS, _TOPICS_SEPARATOR = "create.topics", "create.topics.separator"
+TRANSLATED_KEYS = frozenset({*_OLD_ADDRESS_KEYS, _TOPICS, _TOPICS_SEPARATOR})
+"""The keys that only the translation knows."""
+
+_ALL_INTERFACES = ("0.0.0.0", "[::]", "::")
 _LOOPBACK = "127.0.0.1"
 _ADDED_PORTS = {"GRPC": 9090, "HTTP": 8080}
 """The ports at which Ottla's commands and the image's health check expect a node."""
-_BROKER_PEER_PORT = 9190
+_PEER_PORT = 9190
 _OTTLA_NAME = re.compile(r"(GRPC|HTTP|KAFKA)(_.*)?")
 _LISTENER = re.compile(r"([\w-]+)://(.*):(\d{1,5})", re.ASCII)
 _CONTROLLER_NAMES, _INTER_BROKER_NAME = "controller.listener.names", "inter.broker.listener.name"
@@ -26,13 +37,15 @@ _INTERNAL_TOPICS = {
     "offsets.topic.replication.factor": "the offsets of groups",
     "transaction.state.log.replication.factor": "the states of transactions",
 }
+_ALLOW_INSECURE = "allow.insecure.listeners"
 
 
 class Translation(NamedTuple):
-    """What a node logs about its translated settings: the changes, and the risks of the result."""
+    """The changes and risks that a node logs about its translated settings, and the topics that it creates."""
 
     notes: tuple[str, ...]
     risks: tuple[str, ...]
+    topics: tuple[NewTopic, ...]
 
 
 class TranslatedSettings(NamedTuple):
@@ -41,6 +54,8 @@ class TranslatedSettings(NamedTuple):
     settings: dict[str, GivenSetting]
     translation: Translation
     problems: list[str]
+    unsupported: list[str]
+    """Problems that stop only a new node."""
 
 
 class _Listener(NamedTuple):
@@ -54,38 +69,49 @@ class _Listener(NamedTuple):
 
 def describes_kafka_node(settings: Mapping[str, GivenSetting]) -> bool:
     """Return whether settings need the translation, like those of Kafka's `server.properties`."""
-    controller = settings.get(_CONTROLLER_NAMES)
+    controller, zookeeper = settings.get(_CONTROLLER_NAMES), settings.get("zookeeper.connect")
+    if zookeeper and zookeeper.value and zookeeper.origin.endswith(".properties"):
+        return True
     return "process.roles" in settings and bool(controller and not is_ignored(controller.key, str(controller.value)))
 
 
-def translate(settings: Mapping[str, GivenSetting], *, has_cluster_id: bool) -> TranslatedSettings:
+def translate(settings: Mapping[str, GivenSetting], *, has_cluster_id: bool, in_image: bool) -> TranslatedSettings:
     """Translate the settings of a Kafka node. `has_cluster_id` says whether the variable CLUSTER_ID is set."""
-    return _Translator(settings).translate_node(has_cluster_id=has_cluster_id)
+    return _Translator(settings, in_image=in_image).translate_node(has_cluster_id=has_cluster_id)
 
 
 class _Translator:
     """Removes Kafka's settings as it reads them, so that none is reported twice, and adds Ottla's."""
 
-    def __init__(self, settings: Mapping[str, GivenSetting]) -> None:
+    def __init__(self, settings: Mapping[str, GivenSetting], *, in_image: bool) -> None:
         self._given = settings
-        self._settings = dict(settings)
+        self._in_image = in_image
+        self._settings = {key: setting for key, setting in settings.items() if not key.startswith("zookeeper.")}
         self._notes: list[str] = []
+        self._risks: list[str] = []
         self._problems: list[str] = []
+        self._unsupported: list[str] = []
         self._roles = sorted(_items(self._take("process.roles")))
         self._controller_names = _items(self._take(_CONTROLLER_NAMES).upper())
         self._inter_broker_name = self._take(_INTER_BROKER_NAME).upper() or "PLAINTEXT"
-        self._listeners = self._take_listeners("listeners", default="PLAINTEXT://:9092")
-        self._advertised = self._take_listeners("advertised.listeners")
+        self._listeners, self._advertised = self._take_addresses()
 
     def translate_node(self, *, has_cluster_id: bool) -> TranslatedSettings:
-        self._translate_roles()
+        topics = self._take_topics()
+        if self._roles:
+            self._translate_roles()
+            voters = self._translate_voters()
+        else:
+            voters = [self._translate_standalone(topics)]
         self._refuse_security()
-        voters = self._translate_voters()
-        self._translate_listeners(voters)
+        is_alone = len(voters) == 1 and self._roles != ["broker"]
+        self._translate_listeners(voters, is_alone=is_alone)
         if has_cluster_id:
             self._notes.append("CLUSTER_ID is not used: the cluster chooses its own id")
-        risks = tuple(self._single_replica_risks()) if len(voters) > 1 or self._roles == ["broker"] else ()
-        return TranslatedSettings(self._settings, Translation(tuple(self._notes), risks), self._problems)
+        if not is_alone:
+            self._risks += self._single_replica_risks()
+        translation = Translation(tuple(self._notes), tuple(self._risks), topics)
+        return TranslatedSettings(self._settings, translation, self._problems, self._unsupported)
 
     def _value(self, key: str) -> str:
         return str(self._given[key].value).strip() if key in self._given else ""
@@ -104,10 +130,101 @@ class _Translator:
             if match := _LISTENER.fullmatch(item):
                 listeners.append(_Listener(match[1].upper(), match[2], int(match[3])))
             else:
-                self._problems.append(f"{self._given[key]}: {item!r} is not NAME://host:port")
+                self._problems.append(f"{self._given.get(key, key)}: {item!r} is not NAME://host:port")
         return listeners
 
+    def _take_addresses(self) -> tuple[list[_Listener], list[_Listener]]:
+        """Return the listeners and the advertised listeners, with the defaults of Kafka and its images."""
+        host, port, advertised_host, advertised_port = map(self._take, _OLD_ADDRESS_KEYS)
+        if self._roles or self._value("advertised.listeners"):
+            self._notes += [f"{self._given[key]} is not used" for key in _OLD_ADDRESS_KEYS if key in self._given]
+            advertised = self._take_listeners("advertised.listeners")
+            # Confluent's image listens at the advertised ports.
+            derived = "" if self._roles else ",".join(str(listener._replace(host="")) for listener in advertised)
+            return self._take_listeners("listeners", derived or "PLAINTEXT://:9092"), advertised
+        if not (advertised_host or host or self._value("listeners") or self._value("zookeeper.connect")):
+            advertised_host = _LOOPBACK
+        port = port or "9092"
+        old_address = f"PLAINTEXT://{advertised_host or host}:{advertised_port or port}"
+        return (
+            self._take_listeners("listeners", f"PLAINTEXT://{host}:{port}"),
+            self._take_listeners("advertised.listeners", old_address if advertised_host or advertised_port else ""),
+        )
+
+    def _take_topics(self) -> tuple[NewTopic, ...]:
+        try:
+            # A separator of white space is stripped, and white space always separates.
+            separator = self._take(_TOPICS_SEPARATOR) if _TOPICS_SEPARATOR in self._given else ","
+            return parse_topics(self._take(_TOPICS), separator)
+        except ConfigurationError as error:
+            self._unsupported.append(f"{self._given[_TOPICS]}: {error}")
+            return ()
+
+    def _translate_standalone(self, topics: Iterable[NewTopic]) -> str:
+        """Make a broker without roles the only voter of its cluster, and return that voter."""
+        node_id = self._value("node.id") or self._value("broker.id")
+        self._take("broker.id")
+        # With -1, ZooKeeper assigns the id.
+        node_id = "1" if node_id in ("", "-1") else node_id
+        if self._value("zookeeper.connect"):
+            self._risks.append(
+                "Ottla does not use ZooKeeper, so this node runs alone, as a cluster of one. Other brokers with the "
+                "same ZooKeeper would be separate clusters (docs/reference/kafka-configuration.md#zookeeper)"
+            )
+        if quorum := self._take(_VOTERS) + self._take(_BOOTSTRAP):
+            self._problems.append(
+                f"the node has voters, but no roles: add `{self._line('process.roles', 'broker,controller')}`"
+            )
+            return quorum
+        self._refuse_several_brokers(topics)
+        self._controller_names = ["PEER"]
+        self._listeners.append(_Listener("PEER", _LOOPBACK, _PEER_PORT))
+        voter = f"{node_id}@{_LOOPBACK}:{_PEER_PORT}"
+        self._put("node.id", [node_id])
+        self._put(_VOTERS, [voter])
+        return voter
+
+    def _refuse_several_brokers(self, topics: Iterable[NewTopic]) -> None:
+        """Each broker of a cluster with ZooKeeper would otherwise become a healthy cluster of its own."""
+        for_one_node = {
+            key: "1"
+            for key in self._given
+            if key in ("node.id", "broker.id") or key.endswith(".replication.factor")
+            if re.fullmatch("[2-9]|[1-9][0-9]+", self._value(key))
+        }
+        if any(topic.replication_factor > 1 for topic in topics):
+            for_one_node[_TOPICS] = re.sub(r"(:\d+):\d+", r"\1:1", self._value(_TOPICS))
+        if not for_one_node:
+            return
+        for_three_nodes = {
+            "node.id" if "node.id" in self._given else "broker.id": "1",
+            "process.roles": "broker,controller",
+            _VOTERS: ",".join(f"{node_id}@kafka{node_id}:{_PEER_PORT}" for node_id in (1, 2, 3)),
+            _CONTROLLER_NAMES: "CONTROLLER",
+            "listeners": ",".join([*map(str, self._listeners), f"CONTROLLER://:{_PEER_PORT}"]),
+        }
+        lines = [
+            "this broker seems to be one of several, but Ottla does not find other brokers through ZooKeeper.",
+            "To run one node, remove the other brokers and set:",
+            *(f"  {self._line(key, value)}" for key, value in for_one_node.items()),
+            "To run three nodes, give each its own id, a new volume, and these settings with your host names:",
+            *(f"  {self._line(key, value)}" for key, value in for_three_nodes.items()),
+        ]
+        self._unsupported.append("\n  ".join(lines))
+
+    def _line(self, key: str, value: str) -> str:
+        """Spell a setting as the user writes it: as a variable in a compose file, or as a property."""
+        variables = {
+            setting.key: setting.name
+            for setting in self._given.values()
+            if setting.origin == ENVIRONMENT and setting.name.startswith("KAFKA_")
+        }
+        name = variables.get(key, f"KAFKA_{key.upper().replace('.', '_')}")
+        return f"{name}: {value}" if variables else f"{key}={value}"
+
     def _translate_roles(self) -> None:
+        if self._value("zookeeper.connect"):
+            self._notes.append(f"{self._given['zookeeper.connect']} is not used")
         if self._roles == ["controller"]:
             self._problems.append(
                 f"{self._given['process.roles']} is 'controller', but every Ottla node is also a broker: remove the "
@@ -164,42 +281,69 @@ class _Translator:
             return "PEER"
         return name if _OTTLA_NAME.fullmatch(name) else f"KAFKA_{name}"
 
-    def _translate_listeners(self, voters: list[str]) -> None:
+    def _translate_listeners(self, voters: list[str], *, is_alone: bool) -> None:
         hosts = [listener.host for listener in self._advertised if listener.host]
         hosts += [voter.partition("@")[2].rpartition(":")[0] for voter in voters]
         # Kafka binds a listener without a host to all interfaces. Ottla does that only if it is allowed to.
-        is_local = all(map(is_loopback, hosts)) and self._value("allow.insecure.listeners").lower() not in ("true", "1")
+        is_local = all(map(is_loopback, hosts)) and self._value(_ALLOW_INSECURE).lower() not in ("true", "1")
         default_host = _LOOPBACK if is_local else "0.0.0.0"
         bound = [_Listener(self._ottla_name(name), host or default_host, port) for name, host, port in self._listeners]
-        self._notes += [f"the listener {old} is {new}" for old, new in zip(self._listeners, bound, strict=True)]
+        self._notes += [
+            f"the listener {old} is {new}" for old, new in zip(self._listeners, bound, strict=True) if old != new
+        ]
         if is_local and not all(listener.host for listener in self._listeners):
             self._notes.append("listeners without a host are on loopback, because allow.insecure.listeners is not set")
+            if self._in_image and _ALLOW_INSECURE not in self._given:
+                self._unsupported.append(
+                    "the listeners are on the container's loopback interface, where no published port reaches them: "
+                    'add the variable `OTTLA_ALLOW_INSECURE_LISTENERS: "true"`'
+                )
         advertised = [_Listener(self._ottla_name(name), host, port) for name, host, port in self._advertised if host]
         if self._roles == ["broker"] and all(listener.name != "PEER" for listener in bound):
             # Kafka's brokers replicate through a client listener, whose host the other nodes can therefore reach.
             name = self._ottla_name(self._inter_broker_name)
             for listeners in (bound, advertised):
-                listeners += [_Listener("PEER", old.host, _BROKER_PEER_PORT) for old in listeners if old.name == name]
-            self._notes.append(f"the listener PEER is added at port {_BROKER_PEER_PORT}, for the other nodes")
+                listeners += [_Listener("PEER", old.host, _PEER_PORT) for old in listeners if old.name == name]
+            self._notes.append(f"the listener PEER is added at port {_PEER_PORT}, for the other nodes")
         if sum(listener.name == "PEER" for listener in bound) != 1:
             key = _INTER_BROKER_NAME if self._roles == ["broker"] else _CONTROLLER_NAMES
             self._problems.append(f"{key} must name exactly one of the listeners, which the nodes then use")
-        self._put("listeners", [*bound, *self._added_listeners(bound)])
+        self._add_listeners(bound, advertised, is_alone=is_alone)
+        self._put("listeners", bound)
         self._put("advertised.listeners", advertised)
         self._rename_overrides()
 
-    def _added_listeners(self, bound: list[_Listener]) -> Iterator[_Listener]:
+    def _add_listeners(self, bound: list[_Listener], advertised: list[_Listener], *, is_alone: bool) -> None:
+        """Add gRPC and HTTP. In the image, they are as open as Kafka's listeners; elsewhere, they are on loopback."""
+        hosts = [listener.host for listener in bound if listener.name.startswith("KAFKA") and self._in_image]
+        hosts = [host for host in hosts if not is_loopback(host)]
+        binds_all = any(host in _ALL_INTERFACES for host in hosts)
+        advertised_host = _single_node_host(bound, advertised) if binds_all and is_alone else ""
         for name, port in _ADDED_PORTS.items():
             if any(listener.name.startswith(name) for listener in bound):
                 continue
+            added = [_Listener(name, "0.0.0.0" if binds_all else _LOOPBACK, port)]
             if any(listener.port == port for listener in bound):
                 self._problems.append(
-                    f"a listener has port {port}, which Ottla uses for {name}: add {name}://{_LOOPBACK}:PORT with "
+                    f"a listener has port {port}, which Ottla uses for {name}: add {name}://{added[0].host}:PORT with "
                     "another port to the listeners"
                 )
-            added = _Listener(name, _LOOPBACK, port)
-            self._notes.append(f"the listener {added} is added; name {name} in the listeners to choose its address")
-            yield added
+            if hosts and not binds_all:
+                # The health check and commands in the container still connect to loopback.
+                advertised_host = hosts[0]
+                added.append(_Listener(f"{name}_NETWORK", advertised_host, port))
+            bound += added
+            if advertised_host and all(listener.name != name for listener in advertised):
+                advertised.append(_Listener(name, advertised_host, port))
+            if hosts:
+                self._risks.append(
+                    f"the listener {added[-1]} is added, and needs no login, like the Kafka listeners. To close it to "
+                    f"the network, add {name}://{_LOOPBACK}:{port} to the listeners"
+                )
+            else:
+                self._notes.append(
+                    f"the listener {added[0]} is added; name {name} in the listeners to choose its address"
+                )
 
     def _rename_overrides(self) -> None:
         for key in list(self._settings):
@@ -215,6 +359,19 @@ class _Translator:
                     f"{contents} have one replica, so they are unavailable while its node is down: remove "
                     f"{self._given[key]} before the first start of the cluster"
                 )
+
+
+def _single_node_host(bound: list[_Listener], advertised: list[_Listener]) -> str:
+    """Return the host that a single node advertises for its added listeners, or "" for the default.
+
+    Other containers must reach it, unless all Kafka clients are on the host. An address or a name with a dot, such as
+    `host.docker.internal`, would work only if the added ports were published.
+    """
+    advertised_hosts = {listener.name: listener.host for listener in advertised}
+    hosts = [advertised_hosts.get(listener.name, "") for listener in bound if listener.name.startswith("KAFKA")]
+    if all(map(is_loopback, hosts)):
+        return _LOOPBACK
+    return next((host for host in hosts if re.fullmatch(r"[\w-]+", host) and not is_loopback(host)), "")
 
 
 def _items(text: str) -> list[str]:

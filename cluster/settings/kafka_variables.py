@@ -1,8 +1,15 @@
-"""Decides whether the `KAFKA_*` variables of Kafka's Docker images configure a node. Pure."""
+"""Combines Ottla's own settings with what a container of Kafka's images was given: variables and volumes.
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+A new node either does what Kafka's configuration means, or refuses to start. A node that has data keeps its folder, its
+identity and its settings, and warns.
+"""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from ottla.cluster.settings.data_directory import DataDirectory, NodeFiles, choose_data_directory
+from ottla.cluster.settings.kafka_spellings import converted_value, resolve_spellings
+from ottla.cluster.settings.kafka_translation import TRANSLATED_KEYS
 from ottla.cluster.settings.listener_overrides import split_override
 from ottla.cluster.settings.sources import ENVIRONMENT, GivenSetting, environment_name, from_environment
 from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, is_ignored, refusal_reason
@@ -14,26 +21,47 @@ _IMAGE_SETTINGS = (
 )
 """The origins and values of `listeners` and `log.dir` in Ottla's image. The user has not chosen them."""
 _IDENTITY_KEYS = frozenset({"node.id", "controller.quorum.voters", "listeners"})
+_BROKER_ONLY_KEYS = frozenset({"process.roles", "listeners", "advertised.listeners"})
+"""Outside the image, the variables count only with one of these. Others may be meant for a client."""
+_ADVERTISE = "KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://HOST:PORT"
+_SCRIPT_VARIABLES = {
+    "HOSTNAME_COMMAND": _ADVERTISE,
+    "PORT_COMMAND": _ADVERTISE,
+    "ADVERTISED_HOST": _ADVERTISE,
+    "ADVERTISED_HOST_NAME": _ADVERTISE,
+    "ADVERTISED_LISTENERS": _ADVERTISE,
+    "ADV_HOST": _ADVERTISE,
+    "BROKER_ID": "KAFKA_BROKER_ID: NUMBER",
+    "BROKER_ID_COMMAND": "KAFKA_BROKER_ID: NUMBER",
+    "ZOOKEEPER_CONNECT": "KAFKA_ZOOKEEPER_CONNECT: HOST:PORT",
+}
+"""The start scripts of some images derive a broker's address or id from these variables. Each has its replacement."""
+_CONFIG_FOLDERS = (
+    "/etc/kafka",
+    "/mnt/shared/config",
+    "/opt/kafka/config",
+    "/bitnami/kafka/config",
+    "/opt/bitnami/kafka/config",
+)
 
 
 class CombinedSettings(NamedTuple):
-    """The settings that count, in rising precedence, and warnings about the variables that do not."""
+    """The settings that count, in rising precedence, and warnings about those that do not."""
 
     settings: Sequence[GivenSetting]
+    log_dir: str
     warnings: list[str]
-    uses_kafka_variables: bool = False
+    unsupported: list[str]
+    """The reasons for which a new node does not start. A node that has data only warns of them."""
+    uses_kafka_variables: bool
 
 
 def with_kafka_variables(
-    own: Sequence[GivenSetting],
-    environment: Mapping[str, str],
-    keys: Collection[str],
-    is_translated: Callable[[str], bool | None],
+    own: Sequence[GivenSetting], environment: Mapping[str, str], keys: Collection[str], files: NodeFiles
 ) -> CombinedSettings:
-    """Add the `KAFKA_*` variables to Ottla's own settings, if they describe a node and those do not.
+    """Add the `KAFKA_*` variables to Ottla's own settings unless those describe a node, and choose the data directory.
 
-    `keys` has all keys that Ottla supports, ignores or refuses by name. `is_translated` tells whether the data in a
-    folder was created with translated settings, and returns None if there is no data.
+    `keys` has all keys that Ottla supports, ignores or refuses by name. Raises ConfigurationError.
     """
     variables = [
         # Bitnami's image has the prefix KAFKA_CFG_.
@@ -42,32 +70,54 @@ def with_kafka_variables(
     ]
     chosen = [setting for setting in own if not _is_from_image(setting)]
     chosen_keys = set(map(_ottla_key, chosen))
-    unused = [_without_effect(variable, keys) for variable in variables]
-    sets_roles = any(variable.key == "process.roles" and variable.value for variable in variables)
-    if not sets_roles or chosen_keys & _IDENTITY_KEYS:
-        return CombinedSettings(own, unused)
-    values = {setting.key: str(setting.value) for setting in own}
-    log_dir = values.get("log.dirs", values.get("log.dir", DEFAULT_LOG_DIR))
-    if is_translated(log_dir) is False:
-        # With the variables, the node would leave this data behind, or take another identity.
-        warning = (
-            f"the KAFKA_* variables have no effect, because the data in {log_dir} was created without them: the node "
+    has_identity = bool(chosen_keys & _IDENTITY_KEYS)
+    describes_broker = files.is_image or any(
+        variable.key in _BROKER_ONLY_KEYS and variable.value for variable in variables
+    )
+    usable = [
+        variable for variable in variables if describes_broker and not has_identity and _is_setting(variable, keys)
+    ]
+    used = [variable for variable in usable if _ottla_key(variable) not in chosen_keys]
+
+    own_dir, kafka_dir = _log_dir(own), _log_dir(used)
+    default = str(own_dir.value) if own_dir else DEFAULT_LOG_DIR
+    directory = DataDirectory(default) if "log.dir" in chosen_keys else choose_data_directory(files, default, kafka_dir)
+    warnings = list(directory.warnings)
+    unsupported = list(_unread_configuration(environment, files)) if files.is_image and not has_identity else []
+    if not usable:
+        warnings += [_without_effect(variable, keys) for variable in variables]
+    elif directory.path == default and files.is_translated(default) is False:
+        # With the variables, the node would take another identity.
+        warnings.append(
+            f"the KAFKA_* variables have no effect, because the data in {default} was created without them: the node "
             "starts as before. To use them, start with an empty folder or a new volume there"
         )
-        return CombinedSettings(own, [warning])
-    used = [variable for variable in variables if _is_setting(variable, keys)]
-    defaults = [setting for setting in own if setting.key == "log.dir" and _is_from_image(setting)]
-    if "log.dir" in map(_ottla_key, [*used, *chosen]):
-        defaults = []
-    return CombinedSettings(
-        [*defaults, *(variable for variable in used if _ottla_key(variable) not in chosen_keys), *chosen],
-        [
+    else:
+        warnings += [
             f"{variable} has no effect: it is not a setting of Kafka's brokers"
             for variable in variables
-            if variable not in used
-        ],
-        uses_kafka_variables=True,
-    )
+            if variable not in usable
+        ]
+        return CombinedSettings([*used, *chosen], directory.path, warnings, unsupported, uses_kafka_variables=True)
+    return CombinedSettings(own, directory.path, warnings, unsupported, uses_kafka_variables=False)
+
+
+def _log_dir(settings: Sequence[GivenSetting]) -> GivenSetting | None:
+    setting = resolve_spellings({setting.key: setting for setting in settings})[0].get("log.dir")
+    return setting and setting._replace(value=converted_value(setting))
+
+
+def _unread_configuration(environment: Mapping[str, str], files: NodeFiles) -> Iterator[str]:
+    for name, replacement in _SCRIPT_VARIABLES.items():
+        replacing = environment.get(replacement.partition(":")[0], "")
+        if environment.get(name) and (not replacing or name in replacing):
+            yield f"Ottla does not read the variable {name}: replace it with `{replacement}`"
+    for folder in _CONFIG_FOLDERS:
+        for file in filter(files.exists, (f"{folder}/server.properties", f"{folder}/kraft/server.properties")):
+            yield (
+                f"Ottla does not read {file} by itself: remove that file from the container, or add "
+                f"`command: server --config {file} --set allow.insecure.listeners=true`"
+            )
 
 
 def _is_from_image(setting: GivenSetting) -> bool:
@@ -81,7 +131,8 @@ def _ottla_key(setting: GivenSetting) -> str:
 def _is_setting(variable: GivenSetting, keys: Collection[str]) -> bool:
     """Kafka's images also have variables for their scripts and the JVM. Ottla's `cluster.id` has another meaning."""
     key = split_override(variable.key)[1]
-    return key != "cluster.id" and (key in keys or is_ignored(key, variable.value) or bool(refusal_reason(key)))
+    is_known = key in keys or key in TRANSLATED_KEYS or is_ignored(key, variable.value) or bool(refusal_reason(key))
+    return is_known and key != "cluster.id"
 
 
 def _without_effect(variable: GivenSetting, keys: Collection[str]) -> str:

@@ -13,7 +13,7 @@ from msgspec import Meta
 
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.tls.tls_settings import SECRET_TEXT, TlsSettings
-from ottla.cluster.settings.data_directory import is_translated, refuse_kafka_data
+from ottla.cluster.settings.data_directory import NodeFiles, refuse_kafka_data
 from ottla.cluster.settings.kafka_spellings import converted_value, resolve_spellings
 from ottla.cluster.settings.kafka_translation import Translation, describes_kafka_node, translate
 from ottla.cluster.settings.kafka_variables import DEFAULT_LOG_DIR, with_kafka_variables
@@ -537,12 +537,18 @@ def load(
         *from_environment(environment, keys),
         *from_assignments(assignments, given_by),
     ]
-    combined = with_kafka_variables(given, environment, keys, is_translated)
+    files = NodeFiles()
+    combined = with_kafka_variables(given, environment, keys, files)
     settings = {setting.key: setting for setting in combined.settings}
-    translation, problems = None, list[str]()
+    translation, problems, unsupported = None, list[str](), list[str]()
     if combined.uses_kafka_variables or describes_kafka_node(settings):
-        settings, translation, problems = translate(settings, has_cluster_id="CLUSTER_ID" in environment)
+        settings, translation, problems, unsupported = translate(
+            settings, has_cluster_id="CLUSTER_ID" in environment, in_image=files.is_image
+        )
     settings, warnings = resolve_spellings(settings)
+    if unsupported := unsupported + combined.unsupported:
+        is_new = files.is_translated(combined.log_dir) is None
+        (problems if is_new else warnings).extend(unsupported)
     values: dict[str, Any] = {}
     ignored = []
     for key, setting in settings.items():
@@ -556,9 +562,9 @@ def load(
         except ConfigurationError as error:
             problems.append(str(error))
     if problems:
-        raise SettingsNotAcceptedError(*problems) if len(problems) > 1 else ConfigurationError(problems[0])
-    config = _assemble(values)
-    refuse_kafka_data(config.log_dir)
+        raise SettingsNotAcceptedError(*problems)
+    config = _assemble(values | {"log.dir": combined.log_dir})
+    refuse_kafka_data(files, config.log_dir)
     warnings += combined.warnings
     return msgspec.structs.replace(config, ignored_keys=(*ignored,), warnings=(*warnings,), translation=translation)
 

@@ -16,17 +16,19 @@ _NOT_SETTINGS = re.compile(
     r"OTTLA_(BOOTSTRAP|CLIENT_CONFIG|DEBUG|LOCAL_DIR|CLIENTS|HOST|KAFKA_PORT|TEST_\w+)"
 )
 _SERVICE_LINK = re.compile(
-    r"(OTTLA|KAFKA)_PORT=.*|\w+_PORT=(tcp|udp|sctp)://.*"
+    r"OTTLA_PORT=.*|\w+_PORT=(tcp|udp|sctp)://.*"
     r"|\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)=.*"
 )
 """Matches NAME=value of the variables that Kubernetes derives from the names of services."""
 
 
 class SettingsNotAcceptedError(ConfigurationError):
-    """Lists the problems of several settings. It reaches only the operator, so no problem is left out."""
+    """Lists the problems of the settings. It reaches only the operator, so no problem is left out."""
 
     def __str__(self) -> str:
         """Return one line for each argument."""
+        if len(self.args) == 1:
+            return str(self.args[0])
         return "\n  ".join([f"{len(self.args)} settings are not accepted:", *self.args])
 
 

@@ -1,7 +1,7 @@
 """Lets commands in the container of a node with Kafka's variables reach the other nodes.
 
-The translation binds each node's gRPC listener to the loopback of its own container. Like the node's console, the
-commands therefore call the peer listeners. Translated nodes have neither TLS nor logins.
+Each node's gRPC listener may be on the loopback interface of its own container. Like the node's console, the
+commands then call the peer listeners. Translated nodes have neither TLS nor logins.
 """
 
 import os
@@ -12,7 +12,7 @@ from ottla.client.channels import CHANNELS
 from ottla.cluster.console.worker_protocol import PeerAccess, PeerListener
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.caller import ANONYMOUS, Caller
-from ottla.cluster.settings.data_directory import is_translated
+from ottla.cluster.settings.data_directory import NodeFiles
 from ottla.cluster.settings.endpoints import listeners, parse_voters
 from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import load
@@ -37,7 +37,7 @@ def use_peer_listeners() -> str | None:
     except ConfigurationError:
         # No node runs with this environment, and a client does not depend on it.
         return None
-    if not (config.translation and is_translated(config.log_dir)):
+    if not (config.translation and NodeFiles().is_translated(config.log_dir)):
         return None
     voters = parse_voters(config.controller_quorum_voters)
     grpc_hosts = [listener.host for listener in listeners(config).values() if listener.is_grpc]

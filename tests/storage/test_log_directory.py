@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 import random
 
 import pytest
@@ -47,7 +48,7 @@ def test_the_cluster_id_can_be_set_once(disk: SimDisk) -> None:
 
 def test_the_error_for_a_read_only_directory_says_so(disk: SimDisk) -> None:
     disk.fail_writes = errno.EACCES
-    with pytest.raises(DataDirectoryError, match="not writable"):
+    with pytest.raises(DataDirectoryError, match=f"not writable.* user id {os.getuid()}"):
         run(LogDirectory.open(disk, node_id=1))
 
 

@@ -61,3 +61,14 @@ def combined_node(node_id: int, host_port: int) -> dict[str, str]:
         "KAFKA_LISTENERS": "PLAINTEXT://:19092,CONTROLLER://:9093,PLAINTEXT_HOST://:9092",
         "KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://kafka-{node_id}:19092,PLAINTEXT_HOST://localhost:{host_port}",
     }
+
+
+def zookeeper_broker(host_port: int = 9092) -> dict[str, str]:
+    """Return the usual variables of a service `kafka` with Confluent's image and ZooKeeper."""
+    return {
+        "KAFKA_BROKER_ID": "1",
+        "KAFKA_ZOOKEEPER_CONNECT": "zookeeper:2181",
+        "KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://kafka:29092,PLAINTEXT_HOST://localhost:{host_port}",
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT",
+        "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1",
+    }

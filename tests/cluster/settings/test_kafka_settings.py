@@ -52,7 +52,7 @@ def test_a_secret_is_neither_ignored_nor_shown(key: str) -> None:
 
 def test_all_problems_of_all_sources_are_listed(tmp_path: Path) -> None:
     file = tmp_path / "server.properties"
-    file.write_text("num.partition=3\nzookeeper.connect=zk:2181\n", encoding="utf-8")
+    file.write_text("num.partition=3\nzookeeper.set.acl=true\n", encoding="utf-8")
     environment = {
         "OTTLA_AUTHORIZER_CLASSNAME": "standard",
         "OTTLA_DELETE_TOPIC_ENABLE": "false",
@@ -63,7 +63,7 @@ def test_all_problems_of_all_sources_are_listed(tmp_path: Path) -> None:
     assert heading == "8 settings are not accepted:"
     expected = [
         f"unknown key num.partition in {file}; did you mean num.partitions?",
-        f"zookeeper.connect in {file} is not supported: Ottla has no ZooKeeper",
+        f"zookeeper.set.acl in {file} is not supported: Ottla has no ZooKeeper",
         "unknown key OTTLA_AUTHORIZER_CLASSNAME in the environment; did you mean OTTLA_AUTHORIZER_CLASS_NAME?",
         "OTTLA_DELETE_TOPIC_ENABLE in the environment is not supported: topics can always be deleted",
         "did you mean OTTLA_MIN_INSYNC_REPLICAS?",

@@ -1,22 +1,16 @@
 """Kafka's variables and its server.properties configure a node."""
 
-import asyncio
-import re
 from pathlib import Path
 
 import pytest
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.settings import data_directory, node_config
-from ottla.cluster.settings.data_directory import is_outside_volume
+from ottla.cluster.settings.data_directory import NodeFiles
 from ottla.cluster.settings.endpoints import advertised
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.cluster.settings.security_protocols import refuse_insecure_listeners
-from ottla.cluster.settings.sources import from_file
-from ottla.storage.log_directory import LogDirectory
-from ottla.storage.real_disk import RealDisk
+from tests.cluster.settings.container import Container
 from tests.cluster.settings.kafka_examples import SERVER_PROPERTIES, combined_node, single_node
-from tests.support.tracked import ROOT
 
 NODE = combined_node(2, 39092)
 ADDED = "GRPC://127.0.0.1:9090,HTTP://127.0.0.1:8080"
@@ -29,12 +23,7 @@ def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def in_image(variables: dict[str, str]) -> NodeConfig:
     """Load the settings as the image does, but with Kafka's log.dirs in the working directory."""
-    (image_variable,) = re.findall(r"^ENV (OTTLA_\w+)=(\S+)$", (ROOT / "Dockerfile").read_text("utf-8"), re.MULTILINE)
-    file = Path("/etc/ottla/node.toml")
-    settings = [setting._replace(origin=str(file)) for setting in from_file(ROOT / "deploy/docker/node.toml")]
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(node_config, "from_file", lambda _: settings)
-        return load(file, dict([image_variable]) | variables | {"KAFKA_LOG_DIRS": "kafka-logs"}, [])
+    return Container().load(variables | {"KAFKA_LOG_DIRS": "kafka-logs"})
 
 
 def refusal(variables: dict[str, str]) -> str:
@@ -49,22 +38,12 @@ def shipped_file(*assignments: str) -> NodeConfig:
     return load(file, {}, ["log.dirs=kafka-logs", *assignments])
 
 
-def create_data(folder: str, *, is_translated: bool) -> None:
-    async def create() -> None:
-        disk = RealDisk(folder)
-        directory = await LogDirectory.open(disk, node_id=1, is_translated=is_translated)
-        await directory.set_cluster_id("cluster")
-        await directory.close(clean=True)
-        disk.close()
-
-    asyncio.run(create())
-
-
 def test_a_node_of_apaches_cluster_is_translated() -> None:
     config = in_image(NODE)
     assert (config.node_id, config.controller_quorum_voters) == (2, NODE["KAFKA_CONTROLLER_QUORUM_VOTERS"])
     assert config.listeners == (
-        f"KAFKA_PLAINTEXT://0.0.0.0:19092,PEER://0.0.0.0:9093,KAFKA_PLAINTEXT_HOST://0.0.0.0:9092,{ADDED}"
+        "KAFKA_PLAINTEXT://0.0.0.0:19092,PEER://0.0.0.0:9093,KAFKA_PLAINTEXT_HOST://0.0.0.0:9092,"
+        "GRPC://0.0.0.0:9090,HTTP://0.0.0.0:8080"
     )
     addresses = [endpoint.address for endpoint in advertised(config, {}, "container").values()]
     assert addresses[:3] == ["kafka-2:19092", "kafka-2:9093", "localhost:39092"]
@@ -76,13 +55,13 @@ def test_a_node_of_apaches_cluster_is_translated() -> None:
         "the listener CONTROLLER://:9093 is PEER://0.0.0.0:9093",
         "CLUSTER_ID is not used: the cluster chooses its own id",
     } < set(config.translation.notes)
-    assert "remove KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR" in config.translation.risks[0]
+    assert "remove KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR" in "".join(config.translation.risks)
 
 
 def test_one_replica_is_no_risk_for_a_single_node() -> None:
     translation = in_image(single_node()).translation
     assert translation is not None
-    assert translation.risks == ()
+    assert "replica" not in "".join(translation.risks)
 
 
 def test_the_shipped_file_gives_a_node_on_loopback() -> None:
@@ -96,7 +75,8 @@ def test_a_node_that_advertises_another_host_needs_the_permission_for_insecure_l
     remote = "advertised.listeners=PLAINTEXT://kafka.example:9092"
     with pytest.raises(ConfigurationError, match=r"allow\.insecure\.listeners=true"):
         refuse_insecure_listeners(shipped_file(remote))
-    assert shipped_file(remote, "allow.insecure.listeners=true").listeners.startswith("KAFKA_PLAINTEXT://0.0.0.0:")
+    listeners = shipped_file(remote, "allow.insecure.listeners=true").listeners
+    assert listeners == f"KAFKA_PLAINTEXT://0.0.0.0:9092,PEER://0.0.0.0:9093,{ADDED}"
 
 
 @pytest.mark.parametrize("servers", ["other:9093", "localhost:9094", "localhost:9093,other:9093"])
@@ -107,13 +87,9 @@ def test_bootstrap_servers_of_other_nodes_do_not_give_a_cluster_of_one(servers: 
 
 @pytest.mark.parametrize(
     "variables",
-    [
-        {"KAFKA_PROCESS_ROLES": ""},
-        {"OTTLA_LISTENERS": "PEER://:9190"},
-        {"OTTLA_NODE_ID": "7", "OTTLA_CONTROLLER_QUORUM_VOTERS": "7@a:1"},
-    ],
+    [{"OTTLA_LISTENERS": "PEER://:9190"}, {"OTTLA_NODE_ID": "7", "OTTLA_CONTROLLER_QUORUM_VOTERS": "7@a:1"}],
 )
-def test_the_variables_do_not_count_without_roles_or_beside_an_ottla_node(variables: dict[str, str]) -> None:
+def test_the_variables_do_not_count_beside_an_ottla_node(variables: dict[str, str]) -> None:
     config = in_image(NODE | variables)
     assert (config.translation, config.log_dir, config.static) == (None, "/var/lib/ottla", {})
     assert "KAFKA_NODE_ID in the environment has no effect: Ottla reads OTTLA_NODE_ID" in config.warnings
@@ -140,7 +116,7 @@ def test_variables_that_are_not_broker_settings_get_a_warning() -> None:
 
 
 def test_data_that_was_created_without_the_variables_starts_as_before() -> None:
-    create_data("old", is_translated=False)
+    Container().create_data("old", is_translated=False)
     config = in_image(NODE | {"OTTLA_LOG_DIR": "old", "KAFKA_AUTHORIZER_CLASS_NAME": "standard"})
     assert (config.alone, config.log_dir, config.translation) == (True, "old", None)
     (warning,) = config.warnings
@@ -148,7 +124,7 @@ def test_data_that_was_created_without_the_variables_starts_as_before() -> None:
 
 
 def test_data_that_was_created_with_the_variables_keeps_them() -> None:
-    create_data("new", is_translated=True)
+    Container().create_data("new", is_translated=True)
     assert in_image(NODE | {"OTTLA_LOG_DIR": "new"}).node_id == 2
 
 
@@ -183,7 +159,8 @@ def test_all_reasons_for_a_refusal_are_given_at_once() -> None:
         ({"KAFKA_CONTROLLER_QUORUM_VOTERS": ""}, "the voters are unknown"),
         ({"KAFKA_CONTROLLER_LISTENER_NAMES": "QUORUM"}, "controller.listener.names must name exactly one"),
         ({"KAFKA_LISTENERS": "CONTROLLER://:9093,localhost:9092"}, "'localhost:9092' is not NAME://host:port"),
-        ({"KAFKA_LISTENERS": "CONTROLLER://:9093,PLAINTEXT://:9090"}, "add GRPC://127.0.0.1:PORT"),
+        ({"KAFKA_LISTENERS": "CONTROLLER://:9093,PLAINTEXT://:9090"}, "add GRPC://0.0.0.0:PORT"),
+        ({"KAFKA_PROCESS_ROLES": ""}, "add `KAFKA_PROCESS_ROLES: broker,controller`"),
     ],
 )
 def test_an_incomplete_node_is_refused(variables: dict[str, str], reason: str) -> None:
@@ -213,12 +190,8 @@ def test_a_folder_with_kafkas_data_is_refused_with_any_settings() -> None:
         load(None, {}, ["log.dir=kafka-logs"])
 
 
-def test_only_a_mounted_folder_outlives_its_container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    mounts = tmp_path / "mounts"
-    mounts.write_text("overlay / overlay rw\n/dev/sda /my\\040data ext4 rw\ntmpfs /memory tmpfs rw\n", "ascii")
-    monkeypatch.setattr(data_directory, "_MOUNTS", mounts)
-    monkeypatch.setattr(data_directory, "_CONTAINER_FILES", [mounts])
-    folders = ["/my data", "/my data/logs", "/my data2", "/memory/logs"]
-    assert list(map(is_outside_volume, folders)) == [False, False, True, True]
-    monkeypatch.setattr(data_directory, "_CONTAINER_FILES", [tmp_path / "missing"])
-    assert not is_outside_volume("/logs")
+def test_only_a_folder_in_a_named_volume_outlives_its_container(tmp_path: Path) -> None:
+    assert not NodeFiles(str(tmp_path)).is_outside_volume("/logs", anonymous_counts=False)
+    files = Container(r"/my\040data").files
+    folders = ["/my data", "/my data/logs", "/my data2", "/memory/logs", "/var/lib/ottla"]
+    assert [folder for folder in folders if not files.is_outside_volume(folder, anonymous_counts=False)] == folders[:2]

@@ -11,13 +11,16 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import confluent_kafka
+import grpc
 import pytest
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 from ottla.local.ports import free_base_port
-from tests.cluster.settings.kafka_examples import SERVER_PROPERTIES, combined_node, single_node
-from tests.integration.operations.compose import Compose, build
+from ottla.v1.messaging_pb2 import PublishRequest
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
+from tests.cluster.settings.kafka_examples import SERVER_PROPERTIES, combined_node, single_node, zookeeper_broker
+from tests.integration.operations.compose import Compose, build, docker
 from tests.support.security_page import blocks
 from tests.support.timeouts import LIMIT_S
 
@@ -81,7 +84,7 @@ def test_apaches_examples_run_with_only_the_image_changed(tmp_path: Path, nodes:
         assert b"moved" in compose(*ottla, "groups", "list")
         compose(*ottla, "cluster", "check", "--nodes", str(nodes), "--wait", "60s")
         logs = compose("logs").decode()
-        for line in ("is PEER://0.0.0.0", "CLUSTER_ID is not used", "outside a volume"):
+        for line in ("is PEER://0.0.0.0", "CLUSTER_ID is not used", "outside a named volume"):
             assert logs.count(line) == nodes
         assert logs.count("the offsets of groups have one replica") == (3 if nodes == 3 else 0)
 
@@ -95,13 +98,13 @@ def test_the_compose_file_of_the_page_keeps_its_data(tmp_path: Path) -> None:
         command = ["bash", "-ec", script.replace("docker compose", compose.command)]
         output = subprocess.check_output(command, stdin=subprocess.DEVNULL, text=True)
         assert "is KAFKA_HOST://" in output
-        assert "outside a volume" not in output
+        assert "outside a named volume" not in output
         assert "other users can read" not in output
         compose("down")
         compose("up", "-d", "--wait")
         assert b"orders" in compose("exec", "-T", "broker", "ottla", "topics", "list")
         assert_kafka_clients_are_served(port, 1)
-        assert_added_listeners_serve_the_host(compose, tmp_path / "compose.yml", port)
+        assert_added_listeners_serve_the_host(port)
 
 
 def with_ports_from(port: int, text: str) -> str:
@@ -111,21 +114,58 @@ def with_ports_from(port: int, text: str) -> str:
     return text
 
 
-def assert_added_listeners_serve_the_host(compose: Compose, file: Path, port: int) -> None:
-    heading = "Use Ottla's commands and the console"
-    (new_lines,), (script,) = (blocks("docs/start/from-kafka.md", heading, language) for language in ("yaml", "sh"))
-    command = [sys.executable, "-m", *with_ports_from(port, script).split()]
-    refused = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert "add GRPC_HOST://0.0.0.0:9090 to its listeners" in refused.stderr
-    text = file.read_text("utf-8")
-    for line in with_ports_from(port, new_lines).splitlines():
-        text = re.sub(rf"(?m)^{line.partition(':')[0]}:.*", line, text)
-    file.write_text(text, "utf-8")
-    compose("up", "-d", "--wait")
-    assert "orders" in subprocess.check_output(command, text=True).split()
-    assert b"orders" in compose("exec", "-T", "broker", "ottla", "topics", "list")
+def assert_added_listeners_serve_the_host(port: int) -> None:
+    with grpc.insecure_channel(f"127.0.0.1:{port + 1}") as channel:
+        request = PublishRequest(topic="orders")
+        request.records.add(value=b"apple")
+        MessagingServiceStub(channel).Publish(request, timeout=LIMIT_S)
     with urllib.request.urlopen(f"http://localhost:{port + 2}", timeout=LIMIT_S) as response:
         assert b"/static/app.js" in response.read()
+    command = [sys.executable, "-m", "ottla", "kafka-topics", "--bootstrap-server", f"localhost:{port}", "--list"]
+    refused = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "add GRPC_HOST://0.0.0.0:9090 to its listeners" in refused.stderr
+
+
+@needs_compose
+def test_a_broker_with_zookeeper_scripts_and_a_container_that_creates_topics(tmp_path: Path) -> None:
+    port = free_base_port(3, random.Random()) + 1
+    check = "nc -z localhost 29092 && /opt/kafka/bin/kafka-broker-api-versions.sh --bootstrap-server localhost:29092"
+    create = "kafka-topics --bootstrap-server kafka:29092 --create --topic orders"
+    services = {
+        "kafka": {
+            "image": "ottla",
+            "ports": [f"127.0.0.1:{port}:{port}"],
+            "volumes": ["data:/bitnami"],
+            "environment": zookeeper_broker(port) | {"KAFKA_CREATE_TOPICS": "prices:2:1:compact"},
+            "healthcheck": {"test": check},
+            # The script starts first, so it must wait for the broker.
+            "depends_on": ["topics"],
+        },
+        "topics": {
+            "image": "ottla",
+            "command": f"bash -c '{create} && touch /tmp/done && sleep infinity'",
+            "healthcheck": {"test": "test -e /tmp/done"},
+        },
+    }
+    with running(tmp_path, json.dumps({"services": services, "volumes": {"data": {}}})) as compose:
+        assert_kafka_clients_are_served(port, 1)
+        compose("down", "-t", "0")
+        compose("up", "-d", "--wait", "--no-deps", "kafka")
+        tool = "/opt/bitnami/kafka/bin/kafka-topics.sh --bootstrap-server localhost:29092 --describe"
+        topics = compose("exec", "-T", "kafka", *tool.split()).decode()
+        assert "Topic: orders" in topics
+        assert re.search("Topic: prices.*PartitionCount: 2.*cleanup.policy=compact", topics)
+
+
+@needs_compose
+def test_no_program_of_the_image_hides_a_command_of_ottla() -> None:
+    build(Compose("ottla-from-kafka"))
+    words = set(re.findall(r"(?m)^\W+([a-z][a-z-]+)  ", docker("run", "--rm", "ottla", "--help")))
+    programs = docker("run", "--rm", "ottla", "bash", "-c", 'type -P "$@"; true', "bash", *words).split()
+    names = [Path(program).name for program in programs if "kafka-" not in program]
+    assert "groups" in names
+    for name in names:
+        assert f"ottla {name}" in docker("run", "--rm", "ottla", name, "--help")
 
 
 def test_the_file_that_kafka_ships_starts_a_node(tmp_path: Path) -> None:
