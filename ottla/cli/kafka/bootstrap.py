@@ -6,6 +6,7 @@ import asyncio
 import ssl
 import struct
 
+from ottla.cli.terminal import echo
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.listeners import GrpcListener, grpc_listener
@@ -15,7 +16,28 @@ from ottla.wire.errors import WireError
 from ottla.wire.messages.metadata import MetadataRequest, MetadataResponse
 
 TIMEOUT_S = 3.0
+RETRY_PAUSE_S = 0.25
 METADATA_VERSION = 2
+
+
+class _NotListeningError(NoBrokerError):
+    """No address accepts connections, perhaps because the nodes are still starting."""
+
+
+async def wait_for_grpc_listeners(bootstrap: str, timeout_s: float) -> str:
+    """Like `grpc_listeners`, but wait for a node to start. Scripts rely on that, because Kafka's tools do it."""
+    loop = asyncio.get_running_loop()
+    deadline_s, has_reported = loop.time() + timeout_s, False
+    while True:
+        try:
+            return await grpc_listeners(bootstrap)
+        except _NotListeningError as error:
+            if loop.time() >= deadline_s:
+                raise
+            if not has_reported:
+                echo(f"{error}; trying again for up to {timeout_s:g} s", err=True)
+                has_reported = True
+        await asyncio.sleep(RETRY_PAUSE_S)
 
 
 async def grpc_listeners(bootstrap: str) -> str:
@@ -43,9 +65,11 @@ async def grpc_listeners(bootstrap: str) -> str:
                 without_grpc.append(_listener_to_add(address, listener, problem))
             else:
                 addresses.append(listener.address)
-    if not addresses:
-        raise NoBrokerError(without_grpc[0] if without_grpc else f"no broker responds ({'; '.join(silent)})")
-    return ",".join(addresses)
+    if addresses:
+        return ",".join(addresses)
+    if without_grpc:
+        raise NoBrokerError(without_grpc[0])
+    raise _NotListeningError(f"no broker responds ({'; '.join(silent)})")
 
 
 async def _resolve(address: str) -> tuple[GrpcListener, str | None]:
@@ -81,5 +105,5 @@ def _listener_to_add(address: str, listener: GrpcListener, problem: str) -> str:
         f"this command also needs gRPC, but the node at {address} advertises {listener.address} for it, which "
         f"{problem} here. Give the node a listener {name} that this machine can reach: for example, add "
         f"{name}://0.0.0.0:9090 to its listeners and {name}://{host}:9090 to its advertised listeners, and publish "
-        f"port 9090"
+        f"port 9090. If other containers use gRPC, too, see docs/reference/kafka-configuration.md#addresses"
     )

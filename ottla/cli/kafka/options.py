@@ -1,6 +1,7 @@
 """Options that all of Kafka's tools share, and the execution of their commands."""
 
 import argparse
+import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NoReturn
@@ -38,6 +39,7 @@ def tool_parser(name: str, about: str, *config_names: str, old_names: Sequence[s
         "--bootstrap-server",
         *old_names,
         required=True,
+        type=_addresses,
         metavar="HOST:PORT[,HOST:PORT]",
         help="Kafka or gRPC addresses of nodes.",
     )
@@ -45,6 +47,12 @@ def tool_parser(name: str, about: str, *config_names: str, old_names: Sequence[s
     parser.add_argument(*names, dest="command_config", type=property_file, metavar="FILE", help=FILE)
     parser.add_argument("--client-config", metavar="FILE", help="Ottla's TOML file with the CA and the login.")
     return parser
+
+
+def _addresses(text: str) -> str:
+    """Accept what Kafka's tools also do: `PLAINTEXT://kafka:9092`, and `:9092` for this machine."""
+    addresses = (part.strip().rpartition("://")[2] for part in text.split(","))
+    return ",".join(f"localhost{address}" if address.startswith(":") else address for address in addresses)
 
 
 def one_of(parser: argparse.ArgumentParser, *names: str) -> None:
@@ -92,13 +100,21 @@ def client_config(args: argparse.Namespace) -> ClientConfig | None:
     return ClientConfig(security) if security else None
 
 
+def _api_timeout_s(args: argparse.Namespace) -> float:
+    text = (args.command_config or {}).get("default.api.timeout.ms", "60000")
+    if not re.fullmatch("[0-9]{1,10}", text):
+        raise ClientConfigError(f"default.api.timeout.ms is {text!r}: give a number of milliseconds")
+    return int(text) / 1000
+
+
 def perform(args: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any, int]]) -> None:
     """Find the gRPC addresses, run the work, and exit with its result."""
-    from ottla.cli.kafka.bootstrap import grpc_listeners
+    from ottla.cli.kafka.bootstrap import wait_for_grpc_listeners
 
     async def configure_and_work() -> int:
         COMMAND_CONFIG.set(client_config(args))
-        return await work(common.reachable_bootstrap(await grpc_listeners(args.bootstrap_server)))
+        listeners = await wait_for_grpc_listeners(args.bootstrap_server, _api_timeout_s(args))
+        return await work(common.reachable_bootstrap(listeners))
 
     code = common.run(configure_and_work())
     if code:

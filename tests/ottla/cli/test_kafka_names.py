@@ -169,9 +169,13 @@ def test_settings_of_topics_and_brokers(ottla: Ottla, kafka: str) -> None:
     assert "num.partitions=" in everything
 
 
-def test_grpc_addresses_are_taken_too_and_wrong_ones_are_named(ottla: Ottla, cluster: LocalCluster) -> None:
+def test_grpc_addresses_are_taken_too_and_wrong_ones_are_named(
+    ottla: Ottla, cluster: LocalCluster, tmp_path: Path
+) -> None:
     assert ottla(f"kafka-topics --bootstrap-server {cluster.nodes[0].grpc} --list").code == 0
-    nobody = ottla("kafka-topics --bootstrap-server 127.0.0.1:1 --list")
+    settings = tmp_path / "admin.properties"
+    settings.write_text("default.api.timeout.ms=0", "utf-8")
+    nobody = ottla(f"kafka-topics --bootstrap-server PLAINTEXT://127.0.0.1:1 --list --command-config {settings}")
     assert nobody.code == 1
     assert "no broker responds (127.0.0.1:1:" in nobody.err
     wrong = ottla("kafka-topics --bootstrap-server 127.0.0.1:1 --list --create")
