@@ -1,6 +1,7 @@
 """`ottla server`: runs a node in the foreground."""
 
 import os
+import sys
 from pathlib import Path
 from typing import Annotated
 
@@ -41,6 +42,16 @@ def server(
     """
     require_node_support()
     common.guarded(lambda: _run(config, set_ or [], nodes))
+
+
+def run_if_plain(arguments: list[str]) -> None:
+    """Run a node and exit, if the arguments are pairs of an option and its value. All other forms need typer."""
+    pairs = list(zip(arguments[::2], arguments[1::2], strict=False))
+    last = dict(pairs)
+    if len(arguments) % 2 == 0 and last.keys() <= {"--config", "--set", "--nodes"}:
+        config = Path(last["--config"]) if "--config" in last else None
+        server(config, [value for option, value in pairs if option == "--set"], last.get("--nodes"))
+        sys.exit(0)
 
 
 def _run(file: Path | None, assignments: list[str], nodes: str | None) -> None:

@@ -13,8 +13,6 @@ from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
 from ottla.client.security.client_settings import ClientConfigError, security_properties
 from ottla.common.properties import parse_properties
 
-PASS_ON: dict[str, Any] = {"allow_extra_args": True, "ignore_unknown_options": True, "help_option_names": []}
-"""Makes typer pass all arguments to `tool_parser`."""
 IGNORED = "Accepted, but without effect."
 TRUE = ("true", "1", "yes")
 """Values that enable a property."""

@@ -1,1 +1,1 @@
-"""The `ottla` program. It imports all commands, and no command imports it."""
+"""The `ottla` program. It imports the command that it runs, and no command imports it."""

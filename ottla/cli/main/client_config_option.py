@@ -9,17 +9,12 @@ import typer.main
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 
 
-def add_client_config_option(group: Any) -> None:
-    """Add the option to all commands below a group that take the addresses of nodes from OTTLA_BOOTSTRAP."""
-    template = typer.Typer(add_completion=False)
-    template.command()(_template)
-    (option,) = typer.main.get_command(template).params
-    commands = [group]
-    while commands:
-        command = commands.pop()
-        commands += getattr(command, "commands", {}).values()
-        if any(parameter.envvar == "OTTLA_BOOTSTRAP" for parameter in command.params):
-            command.params.append(option)
+def add_client_config_option(command: Any) -> None:
+    """Add the option to a command if it takes the addresses of nodes from OTTLA_BOOTSTRAP."""
+    if any(parameter.envvar == "OTTLA_BOOTSTRAP" for parameter in command.params):
+        template = typer.Typer(add_completion=False)
+        template.command()(_template)
+        command.params += typer.main.get_command(template).params
 
 
 def _set_variable(context: typer.Context, path: str | None) -> None:
