@@ -119,7 +119,7 @@ def run(
     """Run a scenario on real processes.
 
     By default, it starts a cluster of its own and removes it afterwards. In the container of deploy/compose/chaos.yml,
-    it tests the compose cluster, unless you pass --nodes. A scenario with an \\[app] table also tests a service of your
+    it tests the compose cluster, unless you pass --nodes. A scenario with an [app] table also tests a service of your
     own, in any language: see docs/guides/chaos-services.md.
     """
     with _exit_codes():
@@ -193,7 +193,10 @@ def simulate(
     shrink: Annotated[bool, typer.Option(help="Reduce a failing seed to the faults that matter.")] = True,
     json: common.Json = False,
 ) -> None:
-    """Run real brokers and clients in virtual time under faults, and judge the result. A seed replays exactly."""
+    """Run real brokers and clients in virtual time under faults, and judge the result. A seed replays exactly.
+
+    Exit codes: 0 pass; 1 fail; 2 wrong usage; 3 inconclusive; 130 interrupted.
+    """
     with _exit_codes():
         require_node_support()
     from ottla.cli.chaos.seeds import finished_seeds, report_seeds, run_seeds

@@ -2,6 +2,7 @@
 
 import argparse
 import re
+import textwrap
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NoReturn
@@ -22,6 +23,15 @@ FILE = "A file of settings, with one key=value per line."
 class Parser(argparse.ArgumentParser):
     """Exits with code 1 for wrong usage, as Kafka's tools do."""
 
+    def format_usage(self) -> str:
+        """Wrap the usage again, because argparse keeps all alternatives of a choice on one line."""
+        usage = " ".join(super().format_usage().split())
+        return textwrap.fill(usage, 80, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False) + "\n"
+
+    def format_help(self) -> str:
+        """Return the help, with the wrapped usage."""
+        return super().format_help().replace(super().format_usage(), self.format_usage())
+
     def error(self, message: str) -> NoReturn:
         """Print the error and exit."""
         self.print_usage()
@@ -38,8 +48,8 @@ def tool_parser(name: str, about: str, *config_names: str, old_names: Sequence[s
         *old_names,
         required=True,
         type=_addresses,
-        metavar="HOST:PORT[,HOST:PORT]",
-        help="Kafka or gRPC addresses of nodes.",
+        metavar="HOST:PORT",
+        help="Kafka or gRPC addresses of nodes, separated by commas.",
     )
     names = ("--command-config", *config_names)
     parser.add_argument(*names, dest="command_config", type=property_file, metavar="FILE", help=FILE)

@@ -12,6 +12,7 @@ from typer.models import CommandInfo
 from ottla.cli import kafka
 from ottla.cli.main.client_config_option import add_client_config_option
 from ottla.cli.main.commands import SUBCOMMANDS
+from ottla.cli.main.help_layout import PlainCommand, PlainGroup
 
 _PASS_ON: dict[str, Any] = {"allow_extra_args": True, "ignore_unknown_options": True, "help_option_names": []}
 """Makes typer pass all arguments to a command that has its own parser."""
@@ -49,7 +50,8 @@ def _load(name: str, location: str) -> Any:
 
 
 def _build_command(info: CommandInfo) -> Any:
-    app = typer.Typer(add_completion=False)
+    info.cls = PlainCommand
+    app = typer.Typer(add_completion=False, rich_markup_mode=None)
     app.registered_commands = [info]
     command = typer.main.get_command(app)
     add_client_config_option(command)
@@ -57,6 +59,7 @@ def _build_command(info: CommandInfo) -> Any:
 
 
 def _build_group(name: str, app: typer.Typer) -> Any:
+    app.info.cls = PlainGroup
     empty = copy(app)
     empty.registered_commands = []
     group: Any = typer.main.get_group(empty)

@@ -5,7 +5,6 @@ import sys
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperGroup
 
 # Silence gRPC's own log lines. It reads this variable when it is loaded.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
@@ -13,11 +12,12 @@ os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 import ottla
 from ottla.cli import common, kafka
 from ottla.cli.main.commands import COMMANDS
+from ottla.cli.main.help_layout import PlainGroup
 from ottla.cli.main.lazy_commands import LazyCommands
 from ottla.cli.terminal import echo, use_utf8
 
 
-class _Program(TyperGroup):
+class _Program(PlainGroup):
     """Treats a closed output pipe, as from `head`, as success; typer would report a failure."""
 
     def __init__(self, **settings: Any) -> None:
@@ -36,6 +36,7 @@ app = typer.Typer(
     name="ottla",
     cls=_Program,
     no_args_is_help=True,
+    rich_markup_mode=None,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": ["-h", "--help"]},
     help="Ottla: a distributed log with replication and automatic failover.",

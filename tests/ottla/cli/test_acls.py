@@ -162,7 +162,7 @@ def test_librdkafka_manages_acls_and_users_and_sees_a_denial(ottla: Ottla, clust
 )
 def test_an_acl_that_can_never_match_is_refused(ottla: Ottla, options: str, reason: str) -> None:
     done = ottla(f"acls add {options}")
-    assert (done.code, reason in " ".join(done.err.replace("│", "").split())) == (2, True), done.err
+    assert (done.code, reason in done.err) == (2, True), done.err
 
 
 def test_an_acl_that_can_never_match_can_be_removed(ottla: Ottla, cluster: LocalCluster, kafka: str) -> None:
