@@ -22,14 +22,19 @@ def _handle_unraisable(unraisable: "sys.UnraisableHookArgs") -> None:
 
 def _run_command() -> None:
     """Only while the command runs is there anything to clean up; before and after, Ctrl-C exits at once."""
+    import gc
     import signal
 
     # A shell starts background commands with SIGINT ignored.
     while_running = signal.getsignal(signal.SIGINT)
     otherwise = _exit_interrupted if while_running is signal.default_int_handler else while_running
     signal.signal(signal.SIGINT, otherwise)
+    # Loaded modules are never garbage, so the collector need not visit them, now or at exit.
+    gc.disable()
     from ottla.cli.main.program import main as run
 
+    gc.freeze()
+    gc.enable()
     try:
         signal.signal(signal.SIGINT, while_running)
         run()

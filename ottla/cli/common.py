@@ -16,7 +16,6 @@ from typing import Annotated, Any, NoReturn, TypeVar
 import grpc.aio
 import msgspec
 import typer
-from rich.console import Console
 
 from ottla.cli.terminal import as_line, echo
 from ottla.client import cluster_view
@@ -163,18 +162,12 @@ def _refuse_encoding(value: Any) -> Any:
     raise NotImplementedError(f"{type(value).__name__} has no JSON form")
 
 
-def _raise_broken_pipe(self: Console) -> NoReturn:  # noqa: ARG001 - a method of rich's
-    raise BrokenPipeError
-
-
-# Otherwise rich, which prints tables and help texts, exits with code 1.
-Console.on_broken_pipe = _raise_broken_pipe  # type: ignore[method-assign]
-
-
 def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     """Print a table; only the headings if there are no rows."""
     from rich.table import Table
     from rich.text import Text
+
+    from ottla.cli.rich_console import Console
 
     table = Table(box=None, pad_edge=False, header_style="bold")
     for column in columns:
@@ -204,6 +197,8 @@ def progress_bar(what: str, total: int) -> Iterator[Callable[[int], None]]:
     """Show a progress bar on standard error, if it is a terminal. Yields a function that advances it."""
     from rich.progress import Progress
 
+    from ottla.cli.rich_console import Console
+
     console = Console(stderr=True)
     with Progress(console=console, transient=True, disable=not console.is_terminal) as bar:
         task = bar.add_task(what, total=total)
@@ -217,6 +212,8 @@ def progress_bar(what: str, total: int) -> Iterator[Callable[[int], None]]:
 @contextmanager
 def waiting(what: str) -> Iterator[None]:
     """Show a spinner on standard error, if it is a terminal."""
+    from ottla.cli.rich_console import Console
+
     console = Console(stderr=True)
     if not console.is_terminal:
         yield

@@ -46,3 +46,4 @@ def _completed(
 
 
 Group = Annotated[str, typer.Argument(metavar="GROUP", autocompletion=group_names)]
+Topic = Annotated[str, typer.Argument(metavar="TOPIC", autocompletion=topic_names)]

@@ -12,11 +12,10 @@ from typing import Annotated, Any, Literal
 import typer
 
 from ottla.cli import common
-from ottla.cli.completion import topic_names
+from ottla.cli.completion import Topic
 from ottla.cli.lines import lines
 from ottla.cli.terminal import echo
 
-Topic = Annotated[str, typer.Argument(metavar="TOPIC", autocompletion=topic_names)]
 Tombstones = Annotated[
     bool, typer.Option("--tombstones", "-Z", help="Send an empty value as a tombstone, for example `k:` with -k :")
 ]

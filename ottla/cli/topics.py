@@ -5,9 +5,8 @@ from typing import Annotated, Any
 import typer
 
 from ottla.cli import common
-from ottla.cli.completion import topic_names
+from ottla.cli.completion import Topic, topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
-from ottla.cli.records import Topic
 from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, human, partition_storage, table, topic_sizes
 

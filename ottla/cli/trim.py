@@ -5,7 +5,8 @@ from typing import Annotated
 import typer
 
 from ottla.cli import common
-from ottla.cli.records import Topic, milliseconds
+from ottla.cli.completion import Topic
+from ottla.cli.records import milliseconds
 
 
 def trim(

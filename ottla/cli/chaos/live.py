@@ -2,7 +2,7 @@
 
 import asyncio
 
-from rich.console import Console, Group
+from rich.console import Group
 from rich.live import Live
 from rich.progress_bar import ProgressBar
 from rich.table import Table
@@ -10,6 +10,7 @@ from rich.text import Text
 
 from ottla.chaos.history import FaultInjected, RunAborted
 from ottla.chaos.run import ChaosRun
+from ottla.cli.rich_console import Console
 
 REFRESH_S = 0.5
 

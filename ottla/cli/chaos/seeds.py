@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
 import msgspec
@@ -108,13 +109,17 @@ def _run_all(scenarios: Sequence[ChaosScenario], jobs: int) -> Iterator[SeedResu
         pool.shutdown(cancel_futures=True)
 
 
+@cache
+def _freeze_modules() -> None:
+    """Exempt the imported modules from collections, once: they live as long as the process."""
+    gc.freeze()
+
+
 @contextmanager
 def _fewer_garbage_collections() -> Iterator[None]:
     """Collect rarely, and only the objects of a simulation: most of them live until its end."""
     thresholds = gc.get_threshold()
-    if not gc.get_freeze_count():
-        # The imported modules live as long as the process.
-        gc.freeze()
+    _freeze_modules()
     gc.set_threshold(COLLECT_AFTER_OBJECTS)
     try:
         yield

@@ -4,13 +4,14 @@ import time
 from collections.abc import Iterable, Sequence
 
 import msgspec
-from rich.console import Console, Group, RenderableType
+from rich.console import Group, RenderableType
 from rich.filesize import decimal
 from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
 from ottla.cli.console.api_client import ConsoleApiClient, ConsoleUnreachableError
+from ottla.cli.rich_console import Console
 from ottla.cli.terminal import as_line
 from ottla.cluster.console.views.overview_responses import Overview, OverviewHistory
 

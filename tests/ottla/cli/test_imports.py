@@ -25,7 +25,7 @@ OTHER_COMMANDS = {"ottla.cli.bench", "ottla.cli.groups", "ottla.cli.reassign", "
 @pytest.mark.parametrize(
     ("line", "error", "unused"),
     [
-        ("topics list --client-config missing.toml", "missing.toml", {"ottla.cluster", "ottla.wire"}),
+        ("topics list --client-config missing.toml", "missing.toml", {"ottla.cluster", "ottla.cli.records", "rich"}),
         ("kafka-topics --list --bootstrap-server 127.0.0.1:1", "no broker responds", {"pydantic", "ottla.cli.topics"}),
         ("server --set node.id=one", "node.id", {"pydantic", "ottla.cli.topics"}),
     ],
