@@ -43,6 +43,7 @@ def apply(
     wait: Annotated[
         str, typer.Option(metavar="DURATION", help="How long to keep trying while the cluster is unavailable.")
     ] = "0s",
+    bootstrap_server: Annotated[str, typer.Option(hidden=True)] = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
@@ -55,6 +56,12 @@ def apply(
     """
     from ottla.topic_files import applying
 
+    if bootstrap_server:
+        raise typer.BadParameter(
+            f"this command cannot use the Kafka address {bootstrap_server}: use --bootstrap with the gRPC address of "
+            "an Ottla node (port 9090 by default)",
+            param_hint="--bootstrap-server",
+        )
     if create_only and (yes or dry_run):
         raise typer.BadParameter("it cannot be combined with --yes or --dry-run", param_hint="--create-only")
     wait_s = common.duration_s(wait)
@@ -207,7 +214,10 @@ def _progress(what: str) -> Iterator[Callable[[int, int], None]]:
 def export(
     context: typer.Context,
     output: Annotated[
-        Path | None, typer.Option("--output", "-o", metavar="FILE", help="Write or replace this file.")
+        Path | None,
+        typer.Option(
+            "--output", "-o", metavar="FILE", help="Write this file. At a terminal, asks before overwriting it."
+        ),
     ] = None,
     bootstrap_server: Annotated[
         str,
@@ -244,6 +254,8 @@ def export(
     elif bootstrap_server:
         # OTTLA_CLIENT_CONFIG has the password of another cluster.
         properties = properties or {}
+    if output is not None:
+        _confirm_overwrite(output)
     cluster = common.run(_read_cluster(bootstrap, bootstrap_server, properties))
     file, notes = common.guarded(lambda: exporting.export(cluster))
     if json:
@@ -258,6 +270,13 @@ def export(
     if output is not None or not sys.stdout.isatty():
         for note in notes:
             echo(as_line(f"note: {note}"), err=True)
+
+
+def _confirm_overwrite(file: Path) -> None:
+    """Ask only at a terminal, because scripts export to the same file again and again."""
+    must_ask = file.is_file() and sys.stdin.isatty() and sys.stderr.isatty()
+    if must_ask and not typer.confirm(f"{file} already exists. Overwrite it?", err=True):
+        common.fail(f"{file} was not changed: choose another file with --output")
 
 
 async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[str, str] | None) -> "ClusterSnapshot":

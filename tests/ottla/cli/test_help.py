@@ -27,7 +27,8 @@ def test_help_fits_80_columns_and_cuts_nothing(line: str) -> None:
     assert done.exit_code == 0
     assert not [row for row in done.stdout.splitlines() if len(row) > 80 or re.search(r"…|<bool|\\\[|\w-$", row)]
     command = COMMANDS[line]
-    expected = [option for parameter in command.params for option in parameter.opts if option.startswith("-")]
+    shown = [parameter for parameter in command.params if not parameter.hidden]
+    expected = [option for parameter in shown for option in parameter.opts if option.startswith("-")]
     expected += [child.help.splitlines()[0] for child in getattr(command, "commands", {}).values()]
     expected += [] if line in TOOLS else command.help.split()
     assert not [text for text in expected if text not in " ".join(done.stdout.split())]
