@@ -6,6 +6,7 @@ from collections.abc import Generator, Sequence
 from typing import Any, NamedTuple
 
 from ottla.client.unreported_failures import UnreportedFailures
+from ottla.common.concurrency import shielded
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder, Header
 
@@ -140,7 +141,7 @@ class Delivery:
         """Wait for the acknowledgement. Raises DeliveryTimeoutError, UnknownOutcomeError or the broker's error."""
         self._is_observed = self.batch.awaited = True
         if not self.batch.done.done():
-            yield from asyncio.shield(self.batch.done).__await__()
+            yield from shielded(self.batch.done).__await__()
         return self.result()
 
     def done(self) -> bool:

@@ -25,6 +25,7 @@ from ottla.client.errors import (
 from ottla.client.pushback import Pushbacks, pushback_s
 from ottla.client.security.client_config import BootstrapOrConfig, ClientConfig, default_config
 from ottla.client.security.tls_diagnosis import grpc_tls_problem
+from ottla.common.concurrency import shielded
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc, messaging_pb2_grpc
@@ -166,7 +167,7 @@ class ClusterView:
     async def refresh(self, topics: Sequence[str]) -> None:
         """Update topics from any node. Concurrent callers share one request. Raises NoBrokerError."""
         if self._refreshing is not None and not self._refreshing.done():
-            await asyncio.shield(self._refreshing)
+            await shielded(self._refreshing)
             if all(topic in self.topics or topic in self.errors for topic in topics):
                 return
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()

@@ -29,6 +29,16 @@ async def wait_for_futures(
         raise
 
 
+async def shielded(future: asyncio.Future[T]) -> T:
+    """Wait for a future without cancelling it when this task is cancelled, as `asyncio.shield` does.
+
+    In Python 3.14, `asyncio.shield` logs an error that comes after the cancellation, even if another task handles it.
+    """
+    if not future.done():
+        await wait_for_futures([future])
+    return future.result()
+
+
 async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
     """Run all coroutines at once until one returns or fails; then cancel the others and wait for them.
 

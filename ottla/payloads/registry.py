@@ -11,6 +11,7 @@ from urllib.parse import quote
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, Message
 
+from ottla.common.concurrency import shielded
 from ottla.payloads.avro import AvroSchema
 from ottla.payloads.encoding import Encoder
 from ottla.payloads.errors import PayloadError, SchemaRegistryError
@@ -105,7 +106,7 @@ class SchemaRegistry(Schemas):
             task = asyncio.get_running_loop().create_task(self._fetch(schema_id))
             self._fetching[schema_id] = task
             task.add_done_callback(lambda done: self._on_fetched(schema_id, done))
-        return await asyncio.shield(task)
+        return await shielded(task)
 
     async def protobuf_files(self, schema_id: int) -> list[FileDescriptorProto]:
         """Return the descriptor of a protobuf schema, after those of all its imports. Raises SchemaRegistryError."""

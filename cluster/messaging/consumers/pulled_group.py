@@ -10,6 +10,7 @@ from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.lost_records import REPORT_AFTER_S
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
+from ottla.common.concurrency import shielded
 from ottla.errors import ErrorCode, OttlaError
 
 IDLE_S = 30.0
@@ -166,7 +167,7 @@ class PulledGroup:
                 self._pending_acks[ack_id] = loop.create_future()
         futures = [self._pending_acks[ack_id] for ack_id in unique_ids]
         # A repeated call waits for the same futures, so a cancelled call must not cancel them.
-        outcomes = [await asyncio.shield(future) for future in futures]
+        outcomes = [await shielded(future) for future in futures]
         return [ack_id for ack_id, is_committed in zip(unique_ids, outcomes, strict=True) if not is_committed]
 
     def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:

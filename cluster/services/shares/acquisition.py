@@ -15,6 +15,7 @@ from ottla.cluster.services.shares.leader import Outcome, SharePartitionLeader
 from ottla.cluster.shares.log_batches import LogBatches
 from ottla.cluster.shares.partition import Demand, InFlight, SharePartition
 from ottla.cluster.shares.sessions import SessionPartition, ShareSession
+from ottla.common.concurrency import shielded
 from ottla.errors import ErrorCode, OttlaError
 from ottla.storage.disk_reads import read_without_blocking
 
@@ -106,7 +107,7 @@ class Acquisition:
             # The attempt after the wait reports the error.
             with suppress(OttlaError):
                 leader = self._open_leader(partition)
-                await asyncio.shield(leader.loaded)
+                await shielded(leader.loaded)
                 if (records := leader.records()) is not None and (offset := records.next_offset()) is not None:
                     positions.append(FetchPosition(leader.partition.topic, partition[1], offset, -1, limits.min_bytes))
                     reader = _reader(records)

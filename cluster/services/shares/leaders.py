@@ -12,6 +12,7 @@ from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.shares.leader import LeaderDependencies, Outcome, SharePartitionLeader
 from ottla.cluster.services.shares.messages import LOAD_SHARE_PARTITION, LoadSharePartition, SharePartitionOffsets
 from ottla.cluster.shares.records import SharePartitionKey
+from ottla.common.concurrency import shielded
 
 LOADS_MAX = 20_000
 """The most share-partitions that are loading. A client can invent their groups."""
@@ -84,6 +85,6 @@ class SharePartitionLeaders:
         """Load a share-partition for its group's coordinator, and return its progress."""
         partition = self._partitions.serve(request.topic, request.partition)
         leader = self.open(request.key, partition, has_change=request.has_change)
-        if (error := await asyncio.shield(leader.loaded)) is not None:
+        if (error := await shielded(leader.loaded)) is not None:
             raise error
         return leader.offsets()

@@ -16,6 +16,7 @@ from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
 from ottla.client.kafka.client import KafkaClient
 from ottla.client.kafka.errors import RETRIABLE, retry_while_unavailable
+from ottla.common.concurrency import shielded
 
 LOOKUP_TIMEOUT_S = 10
 POLL_RECORDS_MAX = 1000
@@ -106,8 +107,11 @@ class KafkaWorkloadConsumer:
             self._consumer.assign([TopicPartition(topic, n, OFFSET_BEGINNING) for n in range(self._setup.partitions)])
 
     async def disconnect(self) -> None:
+        # No task group: the consumer must close even if this task is cancelled, and then its error no longer matters.
+        closing = asyncio.get_running_loop().create_task(in_thread(self._thread, self._consumer.close))
+        closing.add_done_callback(lambda task: task.cancelled() or task.exception())
         try:
-            await asyncio.shield(in_thread(self._thread, self._consumer.close))
+            await shielded(closing)
         finally:
             self._thread.shutdown(wait=False)
 

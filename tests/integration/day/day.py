@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 import ottla
+from ottla.common.concurrency import shielded
 from ottla.local.cluster import LocalCluster
 from tests.integration.day.books import Books, differences
 from tests.integration.day.machines import WORKERS, Machine, Program, release
@@ -183,7 +184,7 @@ class Day:
             if fault in (self._kill_node, self._freeze_node) and self._cluster_lock.locked():
                 fault = self._kill_worker
             # Shielded, so that the fault runs to completion even if the day ends.
-            await asyncio.shield(self._background.create_task(fault()))
+            await shielded(self._background.create_task(fault()))
 
     async def _kill_worker(self) -> None:
         machine = self._rng.choice(self._machines)

@@ -6,7 +6,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from ottla.client.batches import EPOCH_MAX, MAX_IN_FLIGHT, Batch, PartitionQueue
+from ottla.client.batches import EPOCH_MAX, MAX_IN_FLIGHT, Batch, Delivery, PartitionQueue
 from ottla.client.cluster_view import ClusterView, Leader, TopicView
 from ottla.client.producer import Producer
 from ottla.client.unreported_failures import UnreportedFailures
@@ -66,3 +66,15 @@ def test_a_partition_uses_the_next_epoch_until_epochs_run_out(
     queue = PartitionQueue("t", 0, UnreportedFailures())
     queue.identity = identity
     assert queue.next_epoch == following
+
+
+async def test_a_delivery_that_fails_after_a_cancelled_wait_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    batch = Batch("t", 0, 0.0, UnreportedFailures())
+    delivery = Delivery(batch, 0, 0)
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0):
+            await delivery
+    asyncio.get_running_loop().call_soon(batch.failed, ValueError("refused"))
+    with pytest.raises(ValueError, match="refused"):
+        await delivery
+    assert not caplog.messages
