@@ -111,6 +111,8 @@ class NodeSampler:
 
     async def _sample_topics(self) -> None:
         rows: dict[str, list[float]] = {}
+        # A deleted topic gets no more samples, so all that it has ever counted would look like recent traffic.
+        self._node.counters.traffic.retain_topics(self._node.metadata.image.topics_by_name)
         traffic, unused = self._node.counters.traffic.topics, TopicCounters()
         async for partition in in_slices(list(self._node.replicas.partitions.values())):
             row = rows.get(partition.topic)
