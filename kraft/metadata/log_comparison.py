@@ -5,13 +5,16 @@ the log since, and the replica cannot tell that from a torn write. So every such
 
 1. The controller asks all running replicas for their logs (`cluster/failover/leaderless_watch`).
 2. It waits for a limited time for those that could change the result (`find_wait`).
-3. It chooses the winner (`choose_winner`). A *witness* is an eligible replica that has reported a readable log. Of the
-   logs that contain the best witness's log, the highest leader epoch wins, then the longest log.
+3. It chooses the winner (`choose_winner`): the highest leader epoch, and then the longest log.
 
-The result is *confirmed* if there are two witnesses, because the better one is complete if at most one node is faulty.
-One witness is enough if it has stopped cleanly and its log is unchanged. A replica that is not eligible can win, but
-confirms nothing: records may have been committed without it. Its higher epoch alone proves nothing either, because the
-records of that epoch may have been replaced by committed ones of an earlier epoch (Raft paper, figure 8).
+A *witness* is an eligible replica that has reported a readable log. The result is *confirmed* if there are two
+witnesses, because the better one is complete if at most one node is faulty. One witness is enough if it has stopped
+cleanly and its log is unchanged. The best witness then wins: another replica could add only uncommitted records, and
+may have missed a deletion.
+
+Otherwise the only witness may have lost records, so a replica that is not eligible wins if its log is better and
+contains the witness's. It confirms nothing: records may have been committed without it. Its higher epoch alone proves
+nothing either, because committed records of an earlier epoch may have replaced its own (Raft paper, figure 8).
 
 Without a witness the election is unclean. It then needs `unclean.leader.election.enable` or an operator, unless nobody
 could do better than the controller: see `LeaderlessPartition.recovers_from_all`.
@@ -20,7 +23,7 @@ So a partition usually passes these states (`Awaited` has all). The question is 
 
     no witness        waits without a limit for an eligible replica, or for an operator
     not confirmed     waits up to `eligible.leader.wait.ms` for a second witness
-    confirmed         waits up to `ANSWER_WAIT_MS` for the other running replicas, whose logs may be longer
+    confirmed         waits up to `ANSWER_WAIT_MS` for other eligible replicas that run: their logs may be longer
     elected           RecoverPartitions has made the winner the leader, and the only member of the ISR
 
 This must never happen: a follower truncates a committed record without keeping a copy. So an election that is not
@@ -141,7 +144,9 @@ def find_wait(
         if partition.recovers_from_all:
             return Wait(Awaited.ALL, partition.replicas)
         return Wait(Awaited.ELIGIBLE, elr) if elr else Wait(Awaited.OPERATOR, ())
-    if partition.unclean_allowed or _is_confirmed(partition.registration, logs):
+    if _is_confirmed(partition.registration, logs):
+        absent = tuple(replica for replica in absent if replica in running and replica in elr)
+    elif partition.unclean_allowed:
         absent = tuple(replica for replica in absent if replica in running)
     elif partition.recovers_from_all and absent:
         return Wait(Awaited.ALL, absent)
@@ -178,11 +183,11 @@ def choose_winner(partition: PartitionRegistration, logs: Logs) -> Winner | None
     if not witnesses:
         return Winner(max(readable, key=rank), Outcome.UNCLEAN)
     best = max(witnesses, key=rank)
+    if _is_confirmed(partition, logs) or len(partition.replicas) == 1:
+        return Winner(best, Outcome.CLEAN)
     # A leader that has given up its eligibility because of damage must not get the partition back for its length.
     containing = [replica for replica, log in readable.items() if log.contains(readable[best]) and not log.is_damaged]
     leader = max([best, *containing], key=rank)
-    if _is_confirmed(partition, logs) or len(partition.replicas) == 1:
-        return Winner(leader, Outcome.CLEAN)
     has_passed_over = any(replica not in logs for replica in partition.elr)
     return Winner(leader, Outcome.UNCLEAN if has_passed_over else Outcome.UNCONFIRMED)
 

@@ -3,6 +3,7 @@ layer (`InternalRequest`, never accepted from the network).
 """
 
 from collections.abc import Mapping
+from itertools import pairwise
 from typing import NamedTuple
 from uuid import UUID
 
@@ -274,10 +275,17 @@ class ReplicaLog(Struct, frozen=True, omit_defaults=True):
         """Return whether this log is known to have every record of another one that was not deleted.
 
         Two logs that have the same offset from the same leader epoch are equal up to it (Raft paper, section 5.3).
+        No checksum covers a batch's epoch, so that epoch must also begin at the same offset, where that is reported.
         """
-        return other.end.offset <= self.start_offset or any(
-            epoch == other.end.epoch and offset >= other.end.offset for epoch, offset in (*self.epoch_ends, self.end)
-        )
+        if other.end.offset <= self.start_offset:
+            return True
+        ends = dict((*self.epoch_ends, self.end))
+        starts = {epoch: ends[previous] for previous, epoch in pairwise(ends)}
+        if ends.get(other.end.epoch, -1) < other.end.offset:
+            return False
+        if (start := starts.get(other.end.epoch)) is None:
+            return True
+        return start == other.epoch_ends[-1].offset if other.epoch_ends else start <= other.start_offset
 
 
 class ComparedLogs(Struct, frozen=True):

@@ -7,10 +7,12 @@
      ONE_IN_SYNC  the same with min.insync.replicas=1. A record may be lost, but only if no running replica has it.
      KNOWN_LOSS   the same with min.insync.replicas=1, and the node knows of its loss.
      FIGURE_8     an outage after figure 8 of the Raft paper: a replica that is not eligible has the highest epoch.
+     WRONG_EPOCH  an outage after which a stale replica reports the current epoch for records of an earlier one.
      POWER_CUT    all nodes lose power, and the last one stays off.
      LOWER_MIN    nodes are fenced, and an operator lowers min.insync.replicas.
      CUT_LEADER   the first leader loses its links to both followers, but still reaches the controller.
 
+   FIGURE_8 and WRONG_EPOCH can be combined with ONE_IN_SYNC, which allows elections that are not confirmed.
    CHANGES limits the number of metadata changes, and FIRST_ISR is the ISR at the start, as a bit mask.
    Each WITHOUT_... takes one rule out. test_spin.py shows that spin then finds a violation. */
 
@@ -25,7 +27,7 @@
 #else
 #define FIRST_MIN_ISR 2
 #endif
-#if defined(OUTAGE) || defined(ONE_IN_SYNC) || defined(KNOWN_LOSS) || defined(FIGURE_8)
+#if defined(OUTAGE) || defined(ONE_IN_SYNC) || defined(KNOWN_LOSS) || defined(FIGURE_8) || defined(WRONG_EPOCH)
 #define RESTARTS
 #endif
 #ifndef CHANGES
@@ -44,7 +46,7 @@
 #define MAY_CHANGE (version < CHANGES)
 #endif
 
-#ifdef FIGURE_8
+#if defined(FIGURE_8) || defined(WRONG_EPOCH)
 #define FIRST_EPOCH 3
 #else
 #define FIRST_EPOCH 1
@@ -77,7 +79,14 @@ hidden byte i, lowest, members, candidates, best, winner;
 #define REACHES(a, b) (!is_cut || (a != 0 && b != 0))
 #define FOLLOWS (ME.leader != NONE && ME.leader != me && REACHES(me, ME.leader) && MY_LEADER.leader == ME.leader && MY_LEADER.epoch == ME.epoch)
 #define IS_PREFIX (ME.end == 0 || ME.log[ME.end - 1] == MY_LEADER.log[ME.end - 1])
-#define LOG_END(node) (replicas[node].end == 0 -> 0 : 4 * replicas[node].log[replicas[node].end - 1] + replicas[node].end)
+#ifdef WRONG_EPOCH
+/* With one witness, nothing exposes a wrong epoch at the very offset where that epoch begins. */
+#define REPORTED(node, offset) (replicas[node].log[offset] == 1 && (offset == 1 || FIRST_MIN_ISR == 2) -> FIRST_EPOCH : replicas[node].log[offset])
+#else
+#define REPORTED(node, offset) replicas[node].log[offset]
+#endif
+#define LAST_EPOCH(node) REPORTED(node, replicas[node].end - 1)
+#define LOG_END(node) (replicas[node].end == 0 -> 0 : 4 * LAST_EPOCH(node) + replicas[node].end)
 #define HAS(node, offset) (!committed[offset] || replicas[node].log[offset] == committed[offset])
 #define IS_COMPLETE(node) (!IN(node, isr) || (HAS(node, 0) && HAS(node, 1)))
 
@@ -185,14 +194,22 @@ inline restart() {
 #endif
 #define MAY_COMPARE (leader == NONE && WITNESSES && (IS_CONFIRMED || WITNESSES == elr) && HAS_ANSWERED(0) && HAS_ANSWERED(1) && HAS_ANSWERED(2))
 #ifdef WITHOUT_ASKING_ALL
-#define ASKED WITNESSES
+#define MAY_WIN WITNESSES
+#elif defined(WITHOUT_ELIGIBLE_WINNER)
+#define MAY_WIN RUNNING
 #else
-#define ASKED RUNNING
+#define MAY_WIN (IS_CONFIRMED -> WITNESSES : RUNNING)
 #endif
+#ifdef WITHOUT_EPOCH_START
+#define SAME_START(node, other) true
+#else
+#define SAME_START(node, other) ((REPORTED(node, 0) == LAST_EPOCH(other)) == (REPORTED(other, 0) == LAST_EPOCH(other)))
+#endif
+#define REACHES_END(node, other) (REPORTED(node, replicas[other].end - 1) == LAST_EPOCH(other) || REPORTED(node, 1) == LAST_EPOCH(other))
 #ifdef WITHOUT_CONTAINMENT
 #define CONTAINS(node, other) true
 #else
-#define CONTAINS(node, other) (replicas[other].end == 0 || replicas[node].log[replicas[other].end - 1] == replicas[other].log[replicas[other].end - 1])
+#define CONTAINS(node, other) (replicas[other].end == 0 || (REACHES_END(node, other) && SAME_START(node, other)))
 #endif
 #define ANY_RUNNING_HAS(offset) ((IN(0, RUNNING) && HAS(0, offset)) || (IN(1, RUNNING) && HAS(1, offset)) || (IN(2, RUNNING) && HAS(2, offset)))
 
@@ -200,7 +217,7 @@ inline compare_logs() {
   best = FIRST(WITNESSES);
   for (i : 0 .. 2) { best = (IN(i, WITNESSES) && LOG_END(i) > LOG_END(best) -> i : best) }
   winner = best;
-  for (i : 0 .. 2) { winner = (IN(i, ASKED) && CONTAINS(i, best) && LOG_END(i) > LOG_END(winner) -> i : winner) }
+  for (i : 0 .. 2) { winner = (IN(i, MAY_WIN) && CONTAINS(i, best) && LOG_END(i) > LOG_END(winner) -> i : winner) }
 #ifdef ONE_IN_SYNC
   /* The election is not confirmed, so the replicas that are down set such records aside. */
   for (i : 0 .. 1) { committed[i] = (IS_CONFIRMED || ANY_RUNNING_HAS(i) -> committed[i] : 0) }
@@ -218,7 +235,12 @@ active [3] proctype node() {
   byte me = _pid;
 #ifdef FIGURE_8
   /* Node 2 led epoch 2, and nobody has copied its record. Node 0 leads epoch 3, and has not committed its own yet. */
-  d_step { ME.log[0] = (me == 2 -> 2 : 1); ME.end = 1; ME.epoch_start = (me == 0); prepared++ }
+  d_step { ME.log[0] = (me == 2 -> 2 : 1); ME.end = 1; ME.epoch_start = (me == 0); is_damaged = (FIRST_MIN_ISR == 1); prepared++ }
+  prepared == 3;
+#endif
+#ifdef WRONG_EPOCH
+  /* Node 2 led epoch 1, and nobody has copied its records. It is the one faulty node. */
+  d_step { ME.log[0] = (me == 2); ME.log[1] = (me == 2); ME.end = 2 * (me == 2); is_damaged = true; prepared++ }
   prepared == 3;
 #endif
 end:

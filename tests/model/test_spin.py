@@ -27,10 +27,22 @@ def violation(folder: Path, *options: str) -> str:
 
 
 @pytest.mark.parametrize(
-    "scenario", ["OUTAGE", "ONE_IN_SYNC", "KNOWN_LOSS", "FIGURE_8", "POWER_CUT", "LOWER_MIN", "CUT_LEADER"]
+    "scenario",
+    [
+        "OUTAGE",
+        "ONE_IN_SYNC",
+        "KNOWN_LOSS",
+        "FIGURE_8",
+        "FIGURE_8+ONE_IN_SYNC",
+        "WRONG_EPOCH",
+        "WRONG_EPOCH+ONE_IN_SYNC",
+        "POWER_CUT",
+        "LOWER_MIN",
+        "CUT_LEADER",
+    ],
 )
 def test_the_rules_hold(scenario: str, tmp_path: Path) -> None:
-    assert violation(tmp_path, scenario) == ""
+    assert violation(tmp_path, *scenario.split("+")) == ""
 
 
 @pytest.mark.parametrize(
@@ -41,7 +53,9 @@ def test_the_rules_hold(scenario: str, tmp_path: Path) -> None:
         ("OUTAGE", "SECOND_WITNESS"),
         ("OUTAGE", "PROCESS_CHECK"),
         ("ONE_IN_SYNC", "ASKING_ALL"),
-        ("FIGURE_8", "CONTAINMENT"),
+        ("FIGURE_8+ONE_IN_SYNC", "CONTAINMENT"),
+        ("WRONG_EPOCH", "ELIGIBLE_WINNER"),
+        ("WRONG_EPOCH+ONE_IN_SYNC", "EPOCH_START"),
         ("POWER_CUT", "JOINT_FENCING"),
         ("KNOWN_LOSS", "LOSS_REPORT"),
         ("LOWER_MIN", "ROLES_FIRST"),
@@ -51,4 +65,4 @@ def test_the_rules_hold(scenario: str, tmp_path: Path) -> None:
     ],
 )
 def test_each_rule_is_needed(scenario: str, rule: str, tmp_path: Path) -> None:
-    assert violation(tmp_path, scenario, f"WITHOUT_{rule}")
+    assert violation(tmp_path, *scenario.split("+"), f"WITHOUT_{rule}")

@@ -30,6 +30,7 @@ from tests.support.callers import ANYBODY
 pytestmark = pytest.mark.virtual_time
 
 RECORDS = range(20)
+LOWEST_EPOCH_BYTE = 15
 
 
 async def damage_log(cluster: ReplicatedTopic, node_id: int, damage: str) -> None:
@@ -469,3 +470,46 @@ async def test_a_replica_that_has_forgotten_a_deletion_is_not_preferred() -> Non
         await asyncio.gather(cluster.start(1), cluster.start(2))
         await cluster.until_in_sync(1, 2)
         assert cluster.replica_on(cluster.registration.leader).start_offset == 2
+
+
+async def leave_a_stale_replica(cluster: ReplicatedTopic) -> None:
+    """Node 2 dies as the leader, with three batches that no follower has."""
+    await cluster.fill(RECORDS)
+    cluster.split(2, 1)
+    cluster.split(2, 3)
+    for _ in range(3):
+        cluster.leader(TOPIC).produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"uncommitted"))], -1)
+    await until(lambda: cluster.replica_on(2).log.flushed_offset == len(RECORDS) + 3, LIMIT_S, "the sync")
+    await cluster.kill(2)
+    cluster.heal_all()
+    await cluster.until_in_sync(1, 3)
+
+
+@pytest.mark.parametrize("idle_s", [0, 10])
+async def test_a_wrong_epoch_on_a_stale_replica_replaces_no_acknowledged_record(idle_s: int) -> None:
+    async with replicated_topic((2, 3, 1)) as cluster:
+        await leave_a_stale_replica(cluster)
+        offset = await cluster.write("acknowledged")
+        await asyncio.sleep(idle_s)
+        await cluster.cut_power(1, 3)
+        disk, path = cluster.node(2).disk, cluster.segment_paths(2)[-1]
+        *_, (position, _) = iter_headers(disk.files()[path])
+        disk.flip_bit(path, position + LOWEST_EPOCH_BYTE)
+        await cluster.start(1, 2, 3)
+        await cluster.until_in_sync()
+        assert (await cluster.read())[offset] == "acknowledged"
+        await cluster.move_to(2, 3, 1)
+        assert (await cluster.read())[offset] == "acknowledged"
+
+
+async def test_a_stale_replica_brings_no_deleted_records_back() -> None:
+    async with replicated_topic((2, 3, 1)) as cluster:
+        await leave_a_stale_replica(cluster)
+        await until(lambda: cluster.replica().high_watermark == len(RECORDS), LIMIT_S, "the new leader")
+        await cluster.delete_before(10)
+        # Followers store the start offset with their next checkpoint.
+        await asyncio.sleep(60)
+        await cluster.cut_power(1, 3)
+        await cluster.start(1, 2, 3)
+        await cluster.until_in_sync()
+        assert min(await cluster.read()) == 10

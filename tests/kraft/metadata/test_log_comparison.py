@@ -80,23 +80,42 @@ def test_replicas_that_are_fenced_together_stay_eligible(min_isr: str) -> None:
         (None, log((0, 9), is_damaged=True), log((0, 8)), 2),
         (None, log((1 << 20, 9)), log((0, 9)), 3),
         # Replica 1 is not eligible.
-        (log((0, 9)), log((0, 9)), log((0, 9)), 2),
-        (log((0, 10)), log((0, 9)), log((0, 9)), 1),
-        (log((0, 10), is_damaged=True), log((0, 9)), log((0, 9)), 2),
-        (log((0, 9), (1, 10)), log((0, 9)), log((0, 9)), 1),
-        (log((0, 8), (1, 10)), log((0, 9)), log((0, 9)), 2),
-        (log((0, 20)), log((0, 8), (1, 9)), log((0, 8)), 2),
-        (log((1, 3)), log((-1, 0)), log((-1, 0)), 1),
-        (replace(log((1, 20)), start_offset=9), log((0, 9)), log((0, 9)), 1),
+        (log((0, 10)), log((0, 9)), log((0, 9)), 2),
+        (log((0, 9), (1, 10)), log((0, 9)), log((0, 9)), 2),
+        (log((1, 3)), log((-1, 0)), log((-1, 0)), 2),
     ],
 )
-def test_the_best_log_that_contains_the_best_eligible_one_wins(
+def test_the_best_eligible_log_wins_a_confirmed_election(
     first: ReplicaLog | None, second: ReplicaLog, third: ReplicaLog, leader: int
 ) -> None:
     lab = restart(after_an_outage(), 1, 2, 3)
     partition = lab.compare_logs("t", {1: first, 2: second, 3: third})
     assert (partition.leader, set(partition.elr)) == (leader, {2, 3} - {leader})
     assert (partition.unclean_epoch, lab.image.unclean_elections) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    ("other", "witness", "wins"),
+    [
+        (log((0, 9)), log((0, 9)), False),
+        (log((0, 10)), log((0, 9)), True),
+        (log((0, 10), is_damaged=True), log((0, 9)), False),
+        (log((0, 9), (1, 10)), log((0, 9)), True),
+        (log((0, 8), (1, 10)), log((0, 9)), False),
+        (log((0, 20)), log((0, 8), (1, 9)), False),
+        (log((1, 3)), log((-1, 0)), True),
+        (replace(log((1, 20)), start_offset=9), log((0, 9)), True),
+        # Epoch 1 must begin at the same offset, as far as the logs still show that.
+        (log((0, 5), (1, 10)), log((0, 5), (1, 9)), True),
+        (log((0, 7), (1, 10)), log((0, 5), (1, 9)), False),
+        (log((0, 7), (1, 10)), log((1, 9)), False),
+        (log((0, 5), (1, 10)), replace(log((1, 9)), start_offset=6), True),
+        (replace(log((1, 10)), start_offset=6), log((0, 5), (1, 9)), True),
+    ],
+)
+def test_a_longer_log_that_contains_the_only_witness_wins(other: ReplicaLog, witness: ReplicaLog, wins: bool) -> None:
+    lab = restart(after_an_outage(), 1, 2)
+    assert lab.compare_logs("t", {1: other, 2: witness}).leader == (1 if wins else 2)
 
 
 def test_a_replica_that_is_not_eligible_is_no_second_witness() -> None:
@@ -107,9 +126,13 @@ def test_a_replica_that_is_not_eligible_is_no_second_witness() -> None:
     assert (partition.leader, partition.unclean_epoch, lab.image.unclean_elections) == (2, partition.leader_epoch, 1)
 
 
-def test_two_witnesses_wait_only_for_running_replicas() -> None:
+def test_two_witnesses_wait_only_for_eligible_replicas_that_run() -> None:
     lab, logs = restart(after_an_outage(), 2, 3), {2: log((0, 9)), 3: log((0, 9))}
-    assert wait_of(lab, logs) is None
+    assert wait_of(lab, logs, running=(1,)) is None
+    lab = Lab(3)
+    lab.create("t", (1, 2, 3), configs={"min.insync.replicas": "3"})
+    lab.fence(1, 2, 3)
+    assert wait_of(restart(lab, 2, 3), logs) is None
     assert wait_of(lab, logs, running=(1,)) == Wait(Awaited.ANSWERS, (1,))
     assert wait_of(lab, logs, ANSWER_WAIT_MS, running=(1,)) is None
 
