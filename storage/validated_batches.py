@@ -16,6 +16,7 @@ from ottla.records.buffer import Buffer
 from ottla.records.compression import MAGIC_BYTES, Compression, codec, compress, decompress, unpacks_to_more
 from ottla.records.errors import CorruptBatchError
 from ottla.storage.batch_rules import DecodingRules, undecodable, validated
+from ottla.storage.errors import InvalidTimestampError
 from ottla.storage.log_config import CompressionType, LogConfig
 
 PRODUCER = "producer"
@@ -53,6 +54,18 @@ def validate_batches(batches: Buffer | ValidatedBatches, config: LogConfig, now_
         batches = batches.data
     data = recompressed(bytearray(batches), config.compression_type)
     return ValidatedBatches(data, validated(data, config, now_ms), config)
+
+
+def validate_by_either_clock(batches: Buffer, config: LogConfig, cluster_ms: int, machine_ms: int) -> ValidatedBatches:
+    """Like `validate_batches`, but accept timestamps that are valid by the cluster's time or by this machine's.
+
+    Either may be the wrong one: when a laptop wakes up, the cluster's time is behind until the next heartbeats.
+    Retention does not depend on these timestamps.
+    """
+    try:
+        return validate_batches(batches, config, max(cluster_ms, machine_ms))
+    except InvalidTimestampError:
+        return validate_batches(batches, config, min(cluster_ms, machine_ms))
 
 
 def may_take_long(batches: Buffer) -> bool:

@@ -101,6 +101,7 @@ class EarliestClock(LoopClock):
     def __init__(self, clock: ClusterClock) -> None:
         super().__init__()
         self._clock = clock
+        self.shown_ms = clock.shown_ms
 
     def wall_ms(self) -> int:
         """Return the earliest time that it may be, in ms since the epoch."""

@@ -35,6 +35,7 @@ from ottla.common.clock import Clock
 from ottla.common.concurrency import wait_for_futures
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 from ottla.records.batch import parse_header
 from ottla.records.buffer import Buffer
 from ottla.records.errors import InvalidRecordError
@@ -43,7 +44,7 @@ from ottla.storage.group_commit import SyncRound
 from ottla.storage.log_append import TransactionalAppend
 from ottla.storage.producers.errors import OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.producers.request_ids import FIRST_ID, has_request_id
-from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_batches
+from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_by_either_clock
 
 ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
 MAX_PARTITIONS_PER_STEP = 10
@@ -118,6 +119,7 @@ class ProduceService:
         self._request_flush = partitions.request_flush
         self._now_ms = clock.now_ms
         self._now_wall_ms = clock.wall_ms
+        self._machine_ms = clock.shown_ms
 
     def append_records(
         self,
@@ -220,10 +222,10 @@ class ProduceService:
             partition.leader()
         except OttlaError:
             return None
-        config, now_ms = partition.log.config, self._now_wall_ms()
-        if not takes_long(request.batches, config, now_ms):
+        config, times_ms = partition.log.config, (self._now_wall_ms(), self._machine_ms())
+        if not takes_long(request.batches, config, min(times_ms)):
             return None
-        return partial(validate_batches, request.batches, config, now_ms)
+        return partial(validate_by_either_clock, request.batches, config, *times_ms)
 
     def _append_to_partition(
         self,
@@ -252,11 +254,14 @@ class ProduceService:
                 # If the cause of that failure lasts, its error tells the client more.
                 partition.require_writable(acks_all=acks == ACKS_ALL)
                 raise _earlier_batch_failed(partition)
+            wall_ms, machine_ms = self._now_wall_ms(), self._machine_ms()
+            if validated is None and abs(machine_ms - wall_ms) >= SKEW_MAX_MS:
+                validated = validate_by_either_clock(request.batches, partition.log.config, wall_ms, machine_ms)
             batches = request.batches if validated is None else validated
             appended: Appended = partition.append_as_leader(
                 batches if transaction is None else _in_transaction(transaction, partition, request, batches),
                 acks_all=acks == ACKS_ALL,
-                now_wall_ms=self._now_wall_ms(),
+                now_wall_ms=wall_ms,
                 now_ms=self._now_ms(),
             )
             produced.sync = self._request_flush(partition)

@@ -51,6 +51,10 @@ class Clock(Protocol):
         """Return milliseconds since the epoch, for record timestamps and retention only."""
         ...
 
+    def shown_ms(self) -> int:
+        """Return the time by this machine's clock. It differs from `wall_ms` while the other nodes dispute it."""
+        ...
+
     @property
     def may_delete(self) -> bool:
         """Whether the wall clock is reliable enough to delete expired data by it."""

@@ -16,6 +16,7 @@ from ottla.kraft.metadata.soft_state.broker_clocks import FRESH_MS, SKEW_MAX_MS
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.records.record import BatchBuilder
+from ottla.storage.errors import InvalidTimestampError
 from tests.simulation.brokers import TOPIC, connect_clients, create_topic, leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
 from tests.simulation.object_storage.backed_up import numbered
@@ -343,4 +344,19 @@ async def test_the_check_says_that_the_last_running_host_may_expire_nothing() ->
     await cluster.start(4)
     assert {broker.node_id for broker in cluster.brokers() if agrees(broker)} == {1, 5}
     assert "nothing expires by age" in "; ".join((await check_cluster(connect_clients(cluster))).problems)
+    await cluster.stop()
+
+
+@pytest.mark.parametrize("size", [1, 200_000])
+async def test_a_record_with_the_correct_time_is_accepted_right_after_a_sleep(size: int) -> None:
+    """A laptop's wall clock jumps when it wakes up, and its monotonic clock does not."""
+    cluster = await started(1, 3)
+    leader = await leading(cluster)
+    for node in cluster.nodes:
+        node.clock_off_ms = 8 * HOUR_MS
+    with pytest.raises(InvalidTimestampError):
+        await send(leader, batch_of(b"from the future", cluster.wall_ms() + DAY_MS))
+    request = PartitionBatches(TOPIC, 0, batch_of(bytes(size), cluster.wall_ms() + 8 * HOUR_MS))
+    (result,) = await leader.produce.append_records_in_steps(ANYBODY, [request], ACKS_ALL)
+    assert result.error is None
     await cluster.stop()

@@ -30,6 +30,9 @@ class SetClock:
     def wall_ms(self) -> int:
         return self.wall
 
+    def shown_ms(self) -> int:
+        return self.wall_ms()
+
 
 class LoopSetClock(LoopClock):
     """A clock that follows the event loop, with a fixed wall-clock time."""
@@ -38,3 +41,6 @@ class LoopSetClock(LoopClock):
 
     def wall_ms(self) -> int:
         return NOW_MS
+
+    def shown_ms(self) -> int:
+        return self.wall_ms()

@@ -36,7 +36,7 @@ from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
-from ottla.storage.validated_batches import may_take_long, validate_batches
+from ottla.storage.validated_batches import may_take_long, validate_by_either_clock
 
 PARTITIONS = 12
 """The fixed number of partitions of `__delayed_records`, enough to share the work among the nodes."""
@@ -147,10 +147,11 @@ class DelayService:
                 f"a batch of {len(batch)} bytes cannot be delayed; the largest that can has {BATCH_BYTES_MAX}"
             )
         config = self._settings.of(topic, self._admin.image).log
+        machine_ms = due.wall_ms + self.clock.shown_ms() - self.clock.wall_ms()
         if not may_take_long(batch):
-            validate_batches(batch, config, due.wall_ms)
+            validate_by_either_clock(batch, config, due.wall_ms, machine_ms)
             return
-        await run_in_cpu_thread(validate_batches, batch, config, due.wall_ms)
+        await run_in_cpu_thread(validate_by_either_clock, batch, config, due.wall_ms, machine_ms)
 
     def submit(
         self, where: DelayTarget, request: DelayedRequest, max_wait_s: float, order: PublishOrder | None

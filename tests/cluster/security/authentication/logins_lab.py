@@ -25,6 +25,9 @@ class WallLoopClock(LoopClock):
     def wall_ms(self) -> int:
         return wall_ms()
 
+    def shown_ms(self) -> int:
+        return self.wall_ms()
+
 
 class LinesInMemory:
     """An audit sink that fails while `error` is set."""
