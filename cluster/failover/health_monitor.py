@@ -105,7 +105,7 @@ class HealthMonitor:
         self._loads_ms: deque[int] = deque(maxlen=LOAD_SECONDS)
         self._lacks_descriptors = False
         self._probe_due = asyncio.Event()
-        self._late_replicas = LateReplicas()
+        self._late_replicas = LateReplicas(driver.node_id)
 
     def measurements(self) -> Measurements:
         """Return the measurements for a heartbeat."""
@@ -163,7 +163,8 @@ class HealthMonitor:
                         )
             # Without a lease this node may lead nothing by now, so its waits say nothing about the others.
             brokers = self._metadata.image.brokers if self._lease.holds else {}
-            late_replicas.end_sample([node_id for node_id, broker in brokers.items() if broker.eligible])
+            running = [node_id for node_id, broker in brokers.items() if broker.eligible]
+            late_replicas.end_sample(running, self._replicas.take_acked_bytes())
 
     def _is_live_peer(self, node_id: int) -> bool:
         broker = self._metadata.image.brokers.get(node_id)

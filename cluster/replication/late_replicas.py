@@ -2,6 +2,9 @@
 
 The leader samples its partitions at a fixed interval, so appends and acknowledgements cost nothing. It counts samples
 instead of time, so a pause of its own process or host makes nobody late. Heartbeats carry the result to the controller.
+
+A follower that stores records at a good rate is *busy*, however far behind it is. It is never reported: under such a
+load another leader would do no better, and the change would lose the records that were written with acks=1.
 """
 
 from collections import deque
@@ -16,6 +19,8 @@ LATE_SAMPLES = 2
 """A replica is late if it still lacks a record so many samples later."""
 RECENT_SAMPLES = 20
 """`Lateness.recent_ms` covers so many samples."""
+BUSY_BYTES, BUSY_SAMPLES = 512 << 10, 4
+"""A follower is busy if it has acknowledged so many bytes within so many samples."""
 
 
 class _Wait(NamedTuple):
@@ -28,7 +33,8 @@ class _Wait(NamedTuple):
 class LateReplicas:
     """Takes samples: `note_partition` for each partition that a replica may lack records of, then `end_sample`."""
 
-    def __init__(self) -> None:
+    def __init__(self, node_id: int) -> None:
+        self._node_id = node_id
         self.lateness: Mapping[int, Lateness] = {}
         """The brokers that were late recently, by node id."""
         self._waits: dict[tuple[Hashable, int, int], _Wait] = {}
@@ -37,6 +43,7 @@ class LateReplicas:
         self._late: set[int] = set()
         self._holding_up: set[int] = set()
         self._recent: deque[set[int]] = deque(maxlen=RECENT_SAMPLES)
+        self._acked_bytes: deque[Mapping[int, int]] = deque(maxlen=BUSY_SAMPLES)
 
     def note_partition(
         self,
@@ -84,19 +91,33 @@ class LateReplicas:
         self._next_waits[key] = wait
         return wait.samples >= LATE_SAMPLES
 
-    def end_sample(self, running: Container[int]) -> None:
-        """Update `lateness`. A broker that is not `running` is left to its lease, and returns without a history."""
+    def _is_busy(self, node_id: int) -> bool:
+        return sum(sample.get(node_id, 0) for sample in self._acked_bytes) >= BUSY_BYTES
+
+    def end_sample(self, running: Container[int], acked_bytes: Mapping[int, int]) -> None:
+        """Update `lateness`.
+
+        Args:
+            running: A broker that is not running is left to its lease, and returns without a history.
+            acked_bytes: What each follower has acknowledged since the last sample.
+        """
         self._recent.append(self._late)
-        stopped = {node_id for late in self._recent for node_id in late if node_id not in running}
+        self._acked_bytes.append(acked_bytes)
+        recently_late = set[int]().union(*self._recent)
+        excused = set(filter(self._is_busy, recently_late))
+        if excused:
+            # The load explains this leader's own delay, too. Reported alone, that would look like a slow disk.
+            excused.add(self._node_id)
+        excused.update(node_id for node_id in recently_late if node_id not in running)
         for late in self._recent:
-            late.difference_update(stopped)
+            late.difference_update(excused)
         self.lateness = {
             node_id: Lateness(
                 recent_ms=SAMPLE_MS * sum(node_id in late for late in self._recent),
                 is_late=node_id in self._late,
                 holds_up_commits=node_id in self._holding_up,
             )
-            for node_id in sorted(set[int]().union(*self._recent))
+            for node_id in sorted(recently_late - excused)
         }
         self._waits = {key: wait for key, wait in self._next_waits.items() if key[-1] in running}
         self._next_waits, self._late, self._holding_up = {}, set(), set()

@@ -36,6 +36,7 @@ from ottla.cluster.replication.frames import (
     PARTITION_BYTES,
     PARTITIONS_MAX,
     WINDOW_BYTES,
+    FollowerFrame,
     LeaderFrame,
     PartitionData,
     Purge,
@@ -106,12 +107,21 @@ class LeaderSession:
         self._wake = asyncio.Event()
         self._bytes_in_flight = 0
         self._bytes_sent = 0
+        self._bytes_acked = self._bytes_taken = 0
         self._new_bytes = 0
         """The size of the appends since the last frame."""
         self._next_frame_due = asyncio.Event()
         self._appended: dict[int, LogRead] = {}
         """By subscription: an append that is all it lacks, and need not be read back. Several only while small."""
         self._unreadable: dict[TopicIdPartition, str] = {}
+
+    def take_acked_bytes(self) -> int:
+        """Return about how many bytes the follower has stored since the last call.
+
+        Its appends count with its next acknowledgement, so a follower whose disk hangs makes no progress.
+        """
+        taken_before, self._bytes_taken = self._bytes_taken, self._bytes_acked
+        return self._bytes_acked - taken_before
 
     async def serve_follower(self) -> None:
         """Serve until the stream breaks: raises PeerGoneError, or msgspec's error for malformed data."""
@@ -147,10 +157,15 @@ class LeaderSession:
                 if subscription is not None:
                     subscription.granted += grant.count
                     self._mark_ready(grant.subscription)
-            if frame.appended_bytes:
-                self._bytes_in_flight = self._bytes_sent - frame.appended_bytes
-                if self._subscriptions.ready:
-                    self._wake.set()
+            self._count_progress(frame)
+
+    def _count_progress(self, frame: FollowerFrame) -> None:
+        if frame.appended_bytes:
+            self._bytes_in_flight = self._bytes_sent - frame.appended_bytes
+            if self._subscriptions.ready:
+                self._wake.set()
+        if frame.acks:
+            self._bytes_acked = self._bytes_sent - self._bytes_in_flight
 
     async def _subscribe_all(self, requests: list[Subscribe]) -> None:
         yield_budget = YieldBudget()

@@ -136,6 +136,10 @@ class ReplicaManager:
         """Return the followers that have opened a stream, but whose subscriptions (its second frame) are missing."""
         return frozenset(node_id for node_id, session in self._sessions.items() if session.received_frames < 2)
 
+    def take_acked_bytes(self) -> dict[int, int]:
+        """Return how many bytes each follower has acknowledged since the last call."""
+        return {node_id: session.take_acked_bytes() for node_id, session in self._sessions.items()}
+
     def led(self) -> Iterator[Partition]:
         """Yield the partitions that this broker leads."""
         for partition in self.partitions.values():

@@ -19,6 +19,7 @@ from ottla.client.producer import Producer
 from ottla.client.repair import scrub_cluster
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.services.fetch import FetchClient, FetchPosition
+from ottla.cluster.services.produce import ACKS_LEADER, PartitionBatches
 from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
@@ -31,6 +32,7 @@ from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2 import PublishRequest
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
+from tests.simulation.one_partition import batch
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
@@ -466,6 +468,37 @@ async def test_a_follower_behind_a_slow_link_returns_when_it_is_needed() -> None
             async with asyncio.timeout(RECOVERY_S):
                 await broker.stop_permission.wait(60.0)
             assert victim in cluster.partition().isr
+
+
+async def load_without_waiting(cluster: Cluster, leader: int, seconds: int) -> None:
+    """Write 2 MB/s with acks=1."""
+    broker = cluster.node(leader).broker
+    assert broker is not None
+    request = PartitionBatches(TOPIC, 0, batch(bytes(200_000)))
+    for _ in range(10 * seconds):
+        broker.produce.append_records(ANYBODY, [request], ACKS_LEADER)
+        await asyncio.sleep(0.1)
+
+
+@pytest.mark.parametrize("seconds", [12, pytest.param(60, marks=CI)])
+async def test_a_load_that_outruns_replication_moves_no_leader_and_no_controller(seconds: int) -> None:
+    async with running() as cluster:
+        leader = await with_victim(cluster, "controller and leader")
+        cluster.impair_links(cluster.ids, "throttle", 600_000)
+        await load_without_waiting(cluster, leader, seconds)
+        assert (cluster.partition().leader_epoch, controller_id(cluster), cluster.degradations()) == (0, leader, set())
+        assert len(cluster.partition().isr) == (3 if seconds < 30 else 1), "followers leave after the lag time"
+
+
+@pytest.mark.parametrize(("kind", "amount"), [("mtu", 1400), pytest.param("throttle", 10_000, marks=CI)])
+async def test_a_busy_leader_whose_links_go_bad_is_replaced(kind: ImpairmentKind, amount: float) -> None:
+    async with running() as cluster:
+        leader = await with_victim(cluster, "leader")
+        cluster.impair_links([], kind, amount)
+        await load_without_waiting(cluster, leader, 3)
+        cluster.impair_links([leader], kind, amount)
+        await load_without_waiting(cluster, leader, int(RECOVERY_S))
+        assert cluster.partition().leader != leader
 
 
 @CI

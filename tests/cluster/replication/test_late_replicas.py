@@ -2,7 +2,7 @@
 
 import pytest
 
-from ottla.cluster.replication.late_replicas import RECENT_SAMPLES, LateReplicas
+from ottla.cluster.replication.late_replicas import BUSY_BYTES, BUSY_SAMPLES, RECENT_SAMPLES, LateReplicas
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.kraft.metadata.degradation import Lateness
 
@@ -13,7 +13,8 @@ class Leader:
     """Node 1 leads a partition. Its log ends at END, and node 3 has nothing of it."""
 
     def __init__(self, isr: tuple[int, ...] = (1, 2, 3), flushed_offset: int = END) -> None:
-        self.late_replicas = LateReplicas()
+        self.late_replicas = LateReplicas(1)
+        self.acked_bytes: dict[int, int] = {}
         self.connecting: set[int] = set()
         self.state = LeaderState.elected(
             node_id=1,
@@ -38,7 +39,7 @@ class Leader:
     ) -> dict[int, Lateness]:
         for _ in range(count):
             self.late_replicas.note_partition("t-0", self.state, END, self.connecting, has_waiters=has_waiters)
-            self.late_replicas.end_sample(running)
+            self.late_replicas.end_sample(running, self.acked_bytes)
         return dict(self.late_replicas.lateness)
 
 
@@ -96,3 +97,20 @@ def test_a_full_or_fenced_follower_is_not_late() -> None:
     assert leader.sample(2) == {}
     leader.state.follower_has_room(3, room=False)
     assert leader.sample(10) == {}
+
+
+def test_a_busy_follower_is_late_only_from_when_its_progress_ends() -> None:
+    leader = Leader()
+    leader.acked_bytes = {3: BUSY_BYTES // BUSY_SAMPLES}
+    assert leader.sample(RECENT_SAMPLES) == {}
+    leader.acked_bytes = {3: 5000}
+    assert leader.sample(1) == {3: Lateness(500, True, True)}
+
+
+def test_a_late_leader_is_reported_only_if_its_busy_followers_keep_up() -> None:
+    leader = Leader(flushed_offset=0)
+    leader.acked_bytes = {2: BUSY_BYTES, 3: BUSY_BYTES}
+    leader.ack(3, 1)
+    assert leader.sample(RECENT_SAMPLES) == {}
+    leader.ack(3, END)
+    assert leader.sample(1) == {1: Lateness(500, True, True)}
