@@ -238,14 +238,15 @@ class BrokerLease:
         self._heartbeat_due.set()
 
     async def run_lease_renewals(self) -> None:
-        """Register, then renew until cancelled. Raises the error of a permanent refusal."""
-        await self._register()
+        """Register if necessary, then renew until cancelled. Raises the error of a permanent refusal."""
+        if not self.registered.is_set():
+            await self.register_broker()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_end())
             while True:
                 if self._must_register or self._incarnation.must_register_host:
                     self._must_register = False
-                    await self._register()
+                    await self.register_broker()
                 if len(self._heartbeats_in_flight) < MAX_HEARTBEATS_IN_FLIGHT:
                     heartbeat = tasks.create_task(self._renew())
                     self._heartbeats_in_flight[heartbeat] = None
@@ -321,7 +322,8 @@ class BrokerLease:
                     await self._heartbeat_due.wait()
         self._heartbeat_due.clear()
 
-    async def _register(self) -> None:
+    async def register_broker(self) -> None:
+        """Register this process, which stays fenced without renewals. Raises the error of a permanent refusal."""
         logged_reason = ""
         while True:
             request = self._incarnation.registration()

@@ -3,6 +3,7 @@
 import asyncio
 
 from ottla.cluster.membership.lineage import LeftBehindError
+from ottla.cluster.membership.old_releases import refuse_old_brokers
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.peer_service import BrokerPeerService
 from ottla.common.concurrency import run_uncancelled
@@ -81,9 +82,10 @@ class Lifecycle:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(broker.joiner.maintain_membership())
             tasks.create_task(self._check_foreign_voters())
-            tasks.create_task(broker.lease.run_lease_renewals())
-            await broker.lease.registered.wait()
+            await broker.lease.register_broker()
             await broker.metadata.applied(broker.incarnation.broker_epoch)
+            await refuse_old_brokers(broker.image.brokers.values(), broker.rpc)
+            tasks.create_task(broker.lease.run_lease_renewals())
             # The node may be unfenced from now on, and report that it serves while it waits for the disk.
             broker.authorizer.mark_loaded()
             await broker.directory.set_cluster_id(broker.image.cluster_id)

@@ -186,8 +186,6 @@ class LeaderSession:
             partition.leader()
             partition.check_epoch(request.leader_epoch)
             diverged_at = _divergence(partition, request, reads)
-            if _must_truncate_fully(partition, self._follower, request):
-                diverged_at = request.last_epoch, 0
             if diverged_at is not None:
                 # Damage may hide an epoch. The follower would then truncate the only intact copy.
                 partition.log.require_complete()
@@ -466,22 +464,6 @@ def _read(partition: Partition, offset: int, max_bytes: int, reads: DiskReads) -
             f"delete the records before {read.next_offset}"
         )
     return read
-
-
-def _must_truncate_fully(partition: Partition, follower: int, request: Subscribe) -> bool:
-    """Return whether a follower of release 0.1.0 has a compacted log that is from before an unclean election, or that
-    ends before the purged offset.
-
-    It does not copy such a log again by itself. It keeps the committed records that it truncates as a stray log.
-    """
-    if request.superseding_offset is not None or not partition.log.config.compacts:
-        return False
-    # A replica that may be elected must keep its log. Others become eligible only after a subscription in this epoch.
-    progress = partition.leader().followers.get(follower)
-    is_accepted = follower in partition.eligible_at_election or (progress is not None and progress.end_offset >= 0)
-    has_records = request.offset > partition.log.local_start_offset
-    is_stale = request.last_epoch < partition.unclean_epoch or request.offset < partition.log.purged_offset
-    return not is_accepted and has_records and request.last_epoch >= 0 and is_stale
 
 
 def _divergence(partition: Partition, request: Subscribe, reads: DiskReads) -> tuple[int, int] | None:

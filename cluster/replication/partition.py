@@ -85,8 +85,6 @@ class Partition:
         self.offline: Exception | None = None
         self.unclean_epoch = 0
         """The leader may lack acknowledged records of earlier leader epochs."""
-        self.eligible_at_election = frozenset[int]()
-        """The ISR and the ELR at the start of the last leader epoch that this replica has led."""
         self.unconfirmed_end = 0
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
         self.remote = NO_REMOTE_LOG

@@ -27,7 +27,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Container, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from itertools import islice
 from typing import Protocol
 from uuid import UUID
@@ -59,8 +59,6 @@ from ottla.common.clock import Clock
 from ottla.common.concurrency import run_until_first_ends
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
-from ottla.records.batch import iter_headers
-from ottla.records.errors import CorruptBatchError
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import DiskFullError, LogOfflineError
 from ottla.storage.log_truncation import TruncationPlan
@@ -100,8 +98,6 @@ class _FollowedPartition(msgspec.Struct, eq=False):
     """As in `Subscribe`."""
     superseding_offset: int = 0
     """As in `Subscribe`."""
-    began_empty: bool = False
-    """Whether the log has only records from the current subscription."""
     gets_records: bool = False
     """Whether the current subscription asks for records. Only then does the leader send its superseding end."""
 
@@ -312,7 +308,6 @@ class ReplicaFetcher:
         self._by_number[following.number] = following
         log_ = following.partition.log
         following.acked = (log_.log_end_offset, log_.flushed_offset)
-        following.began_empty = log_.local_start_offset == log_.log_end_offset
         following.gets_records = not following.waits_for_room
         return Subscribe(
             subscription=following.number,
@@ -349,8 +344,6 @@ class ReplicaFetcher:
                 if divergence := data.diverged_at or data.purge or data.superseding_offset:
                     self._diverged[data.subscription] = divergence
                     self._has_diverged.set()
-                elif purged_offset := _end_of_unannounced_gaps(following, data):
-                    await self._apply_as_purged(following, data, purged_offset)
                 else:
                     self._apply_update(following, data)
             # Smaller amounts are sent with the next acknowledgement: a frame for every record would double what the
@@ -378,16 +371,6 @@ class ReplicaFetcher:
                 if data.local_start_offset > partition.log.log_end_offset:
                     # The leader has deleted the next records: its answer says where to start.
                     self._subscribe_soon(partition.identity)
-
-    async def _apply_as_purged(self, following: _FollowedPartition, data: PartitionDataIn, purged_offset: int) -> None:
-        """Apply batches of a leader of release 0.1.0, which does not say whether a missing record was a tombstone."""
-        if not following.began_empty:
-            self._copy_again(following, "its leader runs release 0.1.0, and may have removed tombstones that it lacks")
-            return
-        with self._reporting_errors(following):
-            await following.partition.log.raise_purged_offset(purged_offset)
-            if self._by_number.get(data.subscription) is following:
-                self._apply_update(following, data)
 
     async def _resolve_divergences(self) -> None:
         """Truncate diverged logs one by one in a separate task: finding the offset may require much reading."""
@@ -533,21 +516,6 @@ class ReplicaFetcher:
                 if following.number:
                     return
         self._subscribe_soon(identity)
-
-
-def _end_of_unannounced_gaps(following: _FollowedPartition, data: PartitionDataIn) -> int:
-    """Return the end of compacted batches that no superseding end has preceded, or 0. Only release 0.1.0 sends such."""
-    log_ = following.partition.log
-    if not log_.config.compacts or log_.knows_superseding_end or following.superseding_offset:
-        return 0
-    end_offset, expected = 0, log_.log_end_offset
-    # `_apply_update` reports invalid batches.
-    with suppress(CorruptBatchError):
-        for _, header in iter_headers(data.batches):
-            if header.lacks_records_from(expected):
-                end_offset = header.next_offset
-            expected = header.next_offset
-    return end_offset
 
 
 def _pop_partitions(waiting: dict[TopicIdPartition, None]) -> list[TopicIdPartition]:

@@ -232,7 +232,6 @@ class ReplicaManager:
             min_insync_replicas=min_insync_replicas,
             now_ms=self._clock.now_ms(),
         )
-        partition.eligible_at_election = frozenset((*registration.isr, *registration.elr))
         partition.become_leader(state)
         self.consider_leave(partition)
         self.request_flush(partition)

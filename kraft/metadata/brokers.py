@@ -5,6 +5,7 @@ from uuid import UUID
 
 import msgspec
 
+from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import topic_value
 from ottla.kraft.metadata.errors import (
@@ -69,12 +70,22 @@ def _check_compatible(draft: Draft, request: RegisterBrokerRequest) -> None:
             f"the data directory of broker {request.node_id} belongs to cluster {request.cluster_id}, but this is "
             f"cluster {image.cluster_id}: start it with the right quorum voters or with an empty data directory"
         )
+    if request.max_metadata_level <= LEVEL_OF_0_1_0:
+        raise release_too_old(request.node_id)
     level = image.metadata_level
     if not request.min_metadata_level <= level <= request.max_metadata_level:
         raise UnsupportedMetadataLevelError(
             f"broker {request.node_id} supports the metadata levels {request.min_metadata_level} to "
             f"{request.max_metadata_level}, the cluster is at {level}: run a release that supports it"
         )
+
+
+def release_too_old(node_id: int) -> UnsupportedMetadataLevelError:
+    """Return the error for a broker of release 0.1.0, whose replicas of compacted logs could differ from ours."""
+    return UnsupportedMetadataLevelError(
+        f"node {node_id} runs Ottla 0.1.0, which cannot share a cluster with releases after 0.2.0: upgrade all nodes "
+        "to 0.2.0 first"
+    )
 
 
 def _listener_urls(broker: BrokerRegistration) -> str:

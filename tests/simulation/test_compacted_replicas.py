@@ -220,8 +220,7 @@ async def copy_without_a_superseded_value(cluster: ReplicatedTopic) -> int:
     await compact(cluster)
     await cluster.move_to(4, 5)
     partial = cluster.replica_on(5)
-    # Every gap in the batches from a leader of 0.1.0 counts as purged.
-    assert not (partial.log.purged_offset and partial.log.knows_superseding_end)
+    assert not partial.log.purged_offset
     cluster.split(4, 5)
     await cluster.write("lost", key="other")
     await until(lambda: cluster.registration.isr == (4,), LIMIT_S, "a smaller ISR")

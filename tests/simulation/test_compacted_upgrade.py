@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from ottla.cluster.replication import high_watermarks, leader_session, replica_fetcher, replica_manager, uploaded_end
+from ottla.cluster.replication import high_watermarks, replica_manager, uploaded_end
 from ottla.cluster.replication.frames import Subscribe
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.leader_session import LeaderSession
@@ -34,15 +34,13 @@ from tests.simulation.test_compacted_replicas import (
 pytestmark = pytest.mark.virtual_time
 
 OF_THE_PARTIAL_COPY = {b"kept": b"new", b"copied": b"last"}
-OF_THE_STALE_REPLICA = {b"kept": b"new", b"replaced": b"old"}
 CHECKPOINT_FIELDS_OF_0_1_0 = 11
 DEFAULT_LEVEL_OF_0_1_0 = 2
 
 
 def purge_as_0_1_0(monkeypatch: pytest.MonkeyPatch, nodes: set[int]) -> None:
-    """Make these nodes remove tombstones whoever lacks them, and do nothing about a missed one."""
-    compact_log, must_truncate_fully = Housekeeping._compact, leader_session._must_truncate_fully
-    end_of_gaps = replica_fetcher._end_of_unannounced_gaps
+    """Make these nodes remove tombstones whoever lacks them."""
+    compact_log = Housekeeping._compact
 
     async def old_compact(housekeeping: Housekeeping, partition: Partition, now_ms: int) -> None:
         if partition._node_id not in nodes:
@@ -50,15 +48,7 @@ def purge_as_0_1_0(monkeypatch: pytest.MonkeyPatch, nodes: set[int]) -> None:
         elif not partition.is_compaction_paused:
             await partition.log.compact(high_watermark=partition.high_watermark, now_ms=now_ms)
 
-    def old_must_truncate(partition: Partition, *arguments: Any) -> bool:
-        return partition._node_id not in nodes and must_truncate_fully(partition, *arguments)
-
-    def old_gaps(following: Any, data: Any) -> int:
-        return 0 if following.partition._node_id in nodes else end_of_gaps(following, data)
-
-    monkeypatch.setattr(replica_fetcher, "_end_of_unannounced_gaps", old_gaps)
     monkeypatch.setattr(Housekeeping, "_compact", old_compact)
-    monkeypatch.setattr(leader_session, "_must_truncate_fully", old_must_truncate)
 
 
 @pytest.fixture
@@ -143,34 +133,6 @@ async def assert_the_partial_copy_has_won(cluster: ReplicatedTopic) -> None:
     (stray,) = cluster.folders(1, STRAY_SUFFIX)
     files = cluster.node(1).disk.files()
     assert any(b"replaced" in files[path] for path in files if path.startswith(stray) and path.endswith(".log"))
-
-
-@pytest.mark.parametrize("old", [{4}, {5}, {1}, {4, 5}, {4, 1}], ids=str)
-async def test_a_stale_replica_copies_an_elected_partial_copy(old: set[int], old_nodes: set[int]) -> None:
-    old_nodes |= old
-    async with cluster_of_0_1_0() as cluster:
-        await copy_without_a_superseded_value(cluster)
-        await lose_the_leader(cluster)
-        await cluster.change(ElectLeaders(unclean=True))
-        await cluster.write("first", key="other")
-        await cluster.start(1)
-        await assert_the_partial_copy_has_won(cluster)
-
-
-@pytest.mark.parametrize("old", [{4}, {5}, {1}, {4, 5}, {4, 1}], ids=str)
-async def test_a_partial_copy_copies_an_elected_stale_replica(old: set[int], old_nodes: set[int]) -> None:
-    old_nodes |= old
-    async with cluster_of_0_1_0() as cluster:
-        stale_end = await copy_without_a_superseded_value(cluster)
-        cluster.replica_on(5).truncate(stale_end)
-        await lose_the_leader(cluster)
-        await cluster.start(1)
-        await cluster.kill(5)
-        await until(lambda: cluster.broker.image.brokers[5].fenced, LIMIT_S, "the fencing of node 5")
-        await cluster.change(ElectLeaders(unclean=True))
-        await cluster.start(5)
-        assert await values_on(cluster, 1, 5) == OF_THE_STALE_REPLICA
-        assert await values_on(cluster, 5, 1) == OF_THE_STALE_REPLICA
 
 
 @pytest.mark.parametrize("level_rises", ["never", "before the election", "after the election"])
@@ -302,35 +264,26 @@ async def miss_a_tombstone_that_0_1_0_removes(cluster: ReplicatedTopic) -> None:
     assert not await has_tombstone(cluster)
 
 
-@pytest.mark.parametrize(
-    ("leader", "is_follower_old"),
-    [
-        ("0.1.0", False),
-        *((leader, is_old) for leader in ("upgraded", "new copy", "upgraded copy") for is_old in (False, True)),
-    ],
-)
-async def test_a_follower_that_has_missed_a_tombstone_copies_again_unless_both_nodes_run_0_1_0(
-    leader: str, is_follower_old: bool, old_nodes: set[int]
+@pytest.mark.parametrize("leader_id", [4, 5])
+async def test_a_follower_that_has_missed_a_tombstone_before_the_upgrade_copies_again(
+    leader_id: int, old_nodes: set[int]
 ) -> None:
-    old_nodes |= {1, 4} if leader == "new copy" else {1, 4, 5}
+    old_nodes |= {1, 4, 5}
     async with cluster_of_0_1_0() as cluster:
         await miss_a_tombstone_that_0_1_0_removes(cluster)
-        leader_id = 5 if leader.endswith("copy") else 4
         if leader_id == 5:
             await cluster.change_assignment(5, 4, 1)
             await cluster.until_in_sync(4, 5)
             await cluster.node(4).leave()
-        if leader.startswith("upgraded"):
-            await upgrade(cluster, old_nodes, leader_id)
-            await cluster.start(leader_id)
+        await upgrade(cluster, old_nodes, leader_id)
+        await cluster.start(leader_id)
         await until(lambda: cluster.registration.leader == leader_id, LIMIT_S, "the leader")
         await cluster.write("first", key="other")
-        if not is_follower_old:
-            await upgrade(cluster, old_nodes, 1)
+        await upgrade(cluster, old_nodes, 1)
         await cluster.start(1)
         assert await values_on(cluster, 1, leader_id) == {b"kept": b"new"}
         assert not cluster.registration.unclean_epoch, "such an election is another reason to copy a log again"
-        assert len(cluster.folders(1, STRAY_SUFFIX)) == is_follower_old
+        assert cluster.folders(1, STRAY_SUFFIX) == []
 
 
 async def test_a_reassignment_makes_replicas_equal_that_0_1_0_has_left_different(old_nodes: set[int]) -> None:

@@ -1,4 +1,4 @@
-"""The programs of this version and of the last release."""
+"""The programs of this version and of earlier releases."""
 
 import os
 import subprocess
@@ -16,12 +16,17 @@ Program = dict[str, str]
 """The environment in which Python imports one version of Ottla."""
 
 
-@pytest.fixture(params=RELEASES)
-def old(request: pytest.FixtureRequest, tmp_path: Path) -> Program:
-    """An earlier release, installed into a folder. It uses the libraries of this environment."""
-    source, installed = tmp_path / "source", tmp_path / "installed"
+@pytest.fixture
+def old(tmp_path: Path) -> Program:
+    """The previous release."""
+    return install_release(list(RELEASES)[-1], tmp_path)
+
+
+def install_release(release: str, folder: Path) -> Program:
+    """Install a release into a folder. It uses the libraries of this environment."""
+    source, installed = folder / "source", folder / "installed"
     subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, source], check=True)
-    subprocess.run(["git", "checkout", "--quiet", RELEASES[request.param]], cwd=source, check=True)
+    subprocess.run(["git", "checkout", "--quiet", RELEASES[release]], cwd=source, check=True)
     subprocess.run(
         [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", installed, source], check=True
     )

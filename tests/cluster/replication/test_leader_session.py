@@ -295,29 +295,6 @@ async def test_a_purge_of_tombstones_that_were_not_sent_yet_ends_the_subscriptio
     await asyncio.wait([serving])
 
 
-@pytest.mark.parametrize("follower", ["stale", "eligible", "accepted", "current", "newer than the election"])
-async def test_only_a_stale_follower_of_0_1_0_truncates_a_whole_compacted_log(follower: str) -> None:
-    leader = replica(1)
-    for epoch in (1, 2):
-        lead(leader, epoch, isr=(1,), min_isr=1)
-        append(leader, b"v")
-    leader.log.reconfigure(LogConfig(cleanup_policy="compact"))
-    leader.unclean_epoch = 2
-    there, here = pipes()
-    if follower == "eligible":
-        leader.eligible_at_election = frozenset((1, there.peer_id))
-    if follower == "accepted":
-        leader.follower_acked(there.peer_id, 0, broker_epoch=-1, now_ms=0)
-    end = 2 if follower == "newer than the election" else 1
-    request = Subscribe(1, TOPIC_ID, 0, 2, end, end, end, superseding_offset=0 if follower == "current" else None)
-    serving = asyncio.create_task(LeaderSession(there, Led(leader), SetClock(), quota()).serve_follower())
-    await here.send(encode(FollowerFrame([request])))
-    (update,) = decode_leader_frame(await here.receive())
-    assert (update.error, update.diverged_at) == (ErrorCode.NONE, (1, 0) if follower == "stale" else None)
-    serving.cancel()
-    await asyncio.wait([serving])
-
-
 async def test_a_failed_disk_read_ends_only_its_own_subscription() -> None:
     disks = [disk(), disk()]
     leaders = [replica(1, index, on=disks[index]) for index in range(2)]

@@ -9,9 +9,7 @@ import pytest
 
 from ottla.retries.core.policy import Failure, Retry
 from tests.ottla.retries.partitions import Process
-from tests.support.releases import Program, old
-
-__all__ = ["old"]
+from tests.support.releases import RELEASES, install_release
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -26,7 +24,9 @@ print([(record.key, record.tries.calls, record.tries.counted) for record in stat
 """
 
 
-def test_an_earlier_release_counts_the_same_attempts(old: Program, tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_earlier_release_counts_the_same_attempts(release: str, tmp_path: Path) -> None:
+    old = install_release(release, tmp_path)
     failures = {b"bad": Failure(), b"large": Failure(store_outage=True)}
     process = Process(Retry(3, "1m"), [list(failures)], lambda key, _: failures.get(key))
     process.run(570_000)

@@ -1,4 +1,4 @@
-"""A cluster under load goes from an earlier release to this version, back, and forward again.
+"""A cluster under load goes from the previous release to this version, back, and forward again.
 
 `releases.toml` names the releases. They are built from the repository's history.
 """
@@ -27,7 +27,7 @@ from ottla.v1 import admin_pb2
 from tests.integration.operations.commands import ottla as command
 from tests.integration.upgrade.load import PARTITIONS
 from tests.kraft.metadata.kafka_defaults import TOPIC_DEFAULTS
-from tests.support.releases import FOLDER, Program, old
+from tests.support.releases import FOLDER, Program, install_release, old
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
@@ -153,6 +153,41 @@ def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nod
             folders = [node.folder / f"node{node.node_id}" / f"{topic}-{partition}" for node in cluster.nodes]
             ((records, _),) = set(map(_digest, folders))
             assert records == count // PARTITIONS > 0
+
+
+def test_0_1_0_shares_no_cluster_with_this_version_but_its_data_and_clients_work(
+    nodes: MixedNodes, tmp_path: Path
+) -> None:
+    cluster, first_release = nodes.cluster, install_release("0.1.0", tmp_path)
+
+    def assert_is_refused(node_id: int, program: Program) -> None:
+        nodes.processes[node_id].terminate()
+        nodes.processes[node_id].wait(LIMIT_S)
+        nodes.start(node_id, program)
+        assert nodes.processes[node_id].wait(LIMIT_S) == 1
+        assert "upgrade all nodes to 0.2.0 first" in cluster.nodes[node_id - 1].log.read_text("utf-8")
+        assert [process.poll() for process in nodes.processes.values()].count(None) == 2
+
+    def old_client(line: str) -> list[str]:
+        words = [sys.executable, "-m", "ottla", *line.split(), "--bootstrap", cluster.bootstrap]
+        return subprocess.check_output(words, env=first_release, cwd=tmp_path, input="apple", text=True).split()
+
+    for node_id in (1, 2, 3):
+        nodes.start(node_id, first_release)
+    nodes.wait_until_healthy()
+    old_client("topics create orders")
+    old_client("produce orders")
+    assert_is_refused(1, CURRENT)
+    # After a kill, the stored registrations look like those of running brokers.
+    for process in nodes.processes.values():
+        process.kill()
+        process.wait(LIMIT_S)
+    for node_id in (1, 2, 3):
+        nodes.start(node_id, CURRENT)
+    nodes.wait_until_healthy()
+    assert_is_refused(2, first_release)
+    old_client("produce orders")
+    assert old_client("consume orders --from-beginning --exit") == ["apple", "apple"]
 
 
 async def _set_kafkas_settings(bootstrap: str) -> None:
