@@ -189,7 +189,9 @@ def running_nodes(containers: Sequence[Any]) -> list[Any]:
     """Return the containers that run `ottla server`. Raises ChaosError if one of them is down or paused."""
     # `docker compose run node1` creates a container that is not a node.
     nodes = [
-        node for node in containers if re.match(r"(\S*/)?ottla server\b", node["Command"]) and not is_one_off(node)
+        node
+        for node in containers
+        if re.match(r"((\S*/)?ottla(-entrypoint)? )+server\b", node["Command"]) and not is_one_off(node)
     ]
     for node in nodes:
         if (state := node["State"]) != "running":
@@ -222,7 +224,8 @@ def _unreachable(service: str, *, is_inside: bool) -> str:
         return f"{service} publishes no Kafka listener for this machine: run the test with deploy/compose/chaos.yml"
     return (
         f"{service} advertises no Kafka listener that other containers can reach: add "
-        f"`OTTLA_ADVERTISED_LISTENERS: GRPC://{service}:9090,KAFKA://{service}:9092` to its environment"
+        f"`OTTLA_ADVERTISED_LISTENERS: GRPC://{service}:9090,KAFKA://{service}:9092` to its environment. With "
+        f"Kafka's variables, add a listener such as DOCKER://{service}:19092 to those (docs/start/from-kafka.md)"
     )
 
 

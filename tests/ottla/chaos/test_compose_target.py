@@ -1,5 +1,7 @@
 """Which containers of a compose project count as nodes, and at which addresses a test reaches them."""
 
+import json
+import re
 import subprocess
 from typing import Any
 
@@ -10,8 +12,11 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.targets.compose import Listener, client_address, running_nodes
 from ottla.chaos.targets.compose_project import ONE_OFF_LABEL, SERVICE_LABEL, refuse_other_test, service_of
 from ottla.chaos.targets.service_containers import END_SCRIPT, RUN_SCRIPT
+from tests.cluster.settings.container import DOCKERFILE
 
-SERVER = "ottla server --config /etc/ottla/node.toml"
+SERVER = " ".join(
+    word for words in re.findall(r"(?m)^(?:ENTRYPOINT|CMD) (.*)", DOCKERFILE) for word in json.loads(words)
+)
 OUR_NODE = [Listener(9093, "KAFKA_HOST", "192.168.1.5", 19291), Listener(9092, "KAFKA", "node1", 9092)]
 FORMER_KAFKA = [Listener(9092, "KAFKA_HOST", "localhost", 9092), Listener(19092, "KAFKA_DOCKER", "broker", 19092)]
 STANDALONE = [Listener(9090, "GRPC", "127.0.0.1", 9090), Listener(9092, "KAFKA", "127.0.0.1", 9092)]
@@ -28,7 +33,7 @@ def test_nodes_have_any_name_and_other_containers_are_left_alone() -> None:
         container("node7", command="ottla consume orders"),
         container("node3", is_one_off=True),
     ]
-    nodes = running_nodes([container("node2"), container("broker"), *others])
+    nodes = running_nodes([container("node2"), container("broker", command="ottla server"), *others])
     assert list(map(service_of, nodes)) == ["broker", "node2"]
 
 
