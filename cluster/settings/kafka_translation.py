@@ -197,18 +197,19 @@ class _Translator:
         if not for_one_node:
             return
         for_three_nodes = {
-            "node.id" if "node.id" in self._given else "broker.id": "1",
             "process.roles": "broker,controller",
             _VOTERS: ",".join(f"{node_id}@kafka{node_id}:{_PEER_PORT}" for node_id in (1, 2, 3)),
             _CONTROLLER_NAMES: "CONTROLLER",
-            "listeners": ",".join([*map(str, self._listeners), f"CONTROLLER://:{_PEER_PORT}"]),
         }
+        listeners = ",".join([*map(str, self._listeners), f"CONTROLLER://:{_PEER_PORT}"])
         lines = [
             "this broker seems to be one of several, but Ottla does not find other brokers through ZooKeeper.",
             "To run one node, remove the other brokers and set:",
             *(f"  {self._line(key, value)}" for key, value in for_one_node.items()),
-            "To run three nodes, give each its own id, a new volume, and these settings with your host names:",
+            "To run three nodes, give each a new volume and these settings, with your broker ids and host names:",
             *(f"  {self._line(key, value)}" for key, value in for_three_nodes.items()),
+            "Each node also needs its own id, and CONTROLLER after its own listeners. For this one, that is:",
+            f"  {self._line('listeners', listeners)}",
         ]
         self._unsupported.append("\n  ".join(lines))
 

@@ -22,7 +22,7 @@ _IMAGE_SETTINGS = (
 """The origins and values of `listeners` and `log.dir` in Ottla's image. The user has not chosen them."""
 _IDENTITY_KEYS = frozenset({"node.id", "controller.quorum.voters", "listeners"})
 _BROKER_ONLY_KEYS = frozenset({"process.roles", "listeners", "advertised.listeners"})
-"""Outside the image, the variables count only with one of these. Others may be meant for a client."""
+"""Unless a node has the image's addresses, the variables count only with one of these. Others may be a client's."""
 _ADVERTISE = "KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://HOST:PORT"
 _SCRIPT_VARIABLES = {
     "HOSTNAME_COMMAND": _ADVERTISE,
@@ -71,7 +71,8 @@ def with_kafka_variables(
     chosen = [setting for setting in own if not _is_from_image(setting)]
     chosen_keys = set(map(_ottla_key, chosen))
     has_identity = bool(chosen_keys & _IDENTITY_KEYS)
-    describes_broker = files.is_image or any(
+    has_image_addresses = files.is_image and "advertised.listeners" not in chosen_keys
+    describes_broker = has_image_addresses or any(
         variable.key in _BROKER_ONLY_KEYS and variable.value for variable in variables
     )
     usable = [
@@ -90,7 +91,8 @@ def with_kafka_variables(
         # With the variables, the node would take another identity.
         warnings.append(
             f"the KAFKA_* variables have no effect, because the data in {default} was created without them: the node "
-            "starts as before. To use them, start with an empty folder or a new volume there"
+            "starts as before. To use them, move the data or start empty "
+            "(docs/reference/kafka-configuration.md#when-the-variables-count)"
         )
     else:
         warnings += [

@@ -159,6 +159,12 @@ def test_a_setting_without_any_listener_applies_to_the_default_node() -> None:
     assert (config.static, addresses(config, "KAFKA")) == ({"num.partitions": "3"}, ["0.0.0.0:9092 127.0.0.1:9092"])
 
 
+def test_a_setting_without_any_listener_does_not_change_ottlas_own_addresses() -> None:
+    config = Container().load({"KAFKA_NUM_PARTITIONS": "3", "OTTLA_ADVERTISED_LISTENERS": "KAFKA://localhost:19092"})
+    assert addresses(config, "KAFKA") == ["0.0.0.0:9092 localhost:19092"]
+    assert "Ottla reads OTTLA_NUM_PARTITIONS" in config.warnings[0]
+
+
 @pytest.mark.parametrize(
     "sign",
     [

@@ -158,6 +158,23 @@ def test_a_broker_with_zookeeper_scripts_and_a_container_that_creates_topics(tmp
 
 
 @needs_compose
+def test_the_reference_moves_data_from_the_anonymous_volume(tmp_path: Path) -> None:
+    (script,) = blocks("docs/reference/kafka-configuration.md", "The data directory", "sh")
+    with running(tmp_path, json.dumps({"services": {"kafka": {"image": "ottla"}}})) as compose:
+        compose("exec", "-T", "kafka", "ottla", "topics", "create", "orders")
+        service = {"image": "ottla", "volumes": ["data:/bitnami/kafka"], "environment": zookeeper_broker()}
+        (tmp_path / "compose.yml").write_text(
+            json.dumps({"services": {"kafka": service}, "volumes": {"data": {}}}), "utf-8"
+        )
+        compose("up", "-d", "--wait")
+        (folder,) = re.findall(r"(/\S+) is not used, because", compose("logs").decode())
+        script = script.replace("docker compose", compose.command)
+        assert subprocess.run(["bash", "-c", script], check=False).returncode, "the placeholder stops the script"
+        subprocess.run(["bash", "-c", script.replace("DATA_DIRECTORY", folder)], check=True)
+        assert b"orders" in compose("exec", "-T", "kafka", "kafka-topics", "--bootstrap-server=kafka:29092", "--list")
+
+
+@needs_compose
 def test_no_program_of_the_image_hides_a_command_of_ottla() -> None:
     build(Compose("ottla-from-kafka"))
     words = set(re.findall(r"(?m)^\W+([a-z][a-z-]+)  ", docker("run", "--rm", "ottla", "--help")))
