@@ -4,7 +4,7 @@ A read first uses only the page cache. If a part of it is not there, a thread re
 again with the result. So all of its checks, such as the leader epoch and the high watermark, hold when it returns.
 """
 
-from collections.abc import Awaitable, Callable, Generator, Hashable
+from collections.abc import Callable, Generator, Hashable
 from functools import partial
 from typing import Any, Protocol, TypeVar, cast
 
@@ -27,23 +27,11 @@ class _Segment(Protocol):
 class DiskReads:
     """What threads have read for one read of a log. It does not depend on the page cache to keep anything."""
 
-    __slots__ = ("_checks", "_results")
+    __slots__ = ("_results",)
 
     def __init__(self) -> None:
         self._results: dict[tuple[_Segment, Hashable], tuple[int, Any]] = {}
         """The segment's size at the time, and the job's result or error."""
-        self._checks: tuple[tuple[Hashable, bool], ...] = ()
-
-    def is_allowed(self, key: Hashable, check: Callable[[], Awaitable[bool]]) -> bool:
-        """Return the result of a check on the event loop. Raises NotCachedError until this read has waited for it."""
-
-        async def load() -> None:
-            self._checks += ((key, await check()),)
-
-        for checked, result in self._checks:
-            if checked == key:
-                return result
-        raise NotCachedError(load)
 
     def from_cache(self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:
         """Run a job on the cached bytes of a segment's file. If that is not enough, continue as `from_thread`."""
@@ -73,10 +61,6 @@ class DiskReads:
 
 
 class _BlockingReads(DiskReads):
-    def is_allowed(self, key: Hashable, check: Callable[[], Awaitable[bool]]) -> bool:  # noqa: ARG002
-        """Skip the check: it cannot run while the event loop is blocked. No read for a client or a follower blocks."""
-        return True
-
     def from_cache(self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:  # noqa: ARG002
         return job(segment.file.read)
 

@@ -110,7 +110,7 @@ class DataDirectoryError(OttlaError):
 
 
 class NotCachedError(Exception):
-    """A read needs the disk, or another replica. Await `load()`, and repeat the read with the same `DiskReads`."""
+    """A read needs the disk. Await `load()`, and repeat the read with the same `DiskReads`."""
 
     def __init__(self, load: Callable[[], Awaitable[None]]) -> None:
         super().__init__()

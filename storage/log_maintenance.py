@@ -18,8 +18,6 @@ from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX, Fingerprint
 
 INDEXES_WORTH_SAVING_BYTES = 1024 * 1024
 """Below this size, rebuilding the active segment's indexes at the start is faster than writing them at the stop."""
-COMPACTED_CHECKPOINT_MS = 60_000
-"""After a crash, a log is copied again if the other replicas have compacted batches that its checkpoint lacks."""
 
 
 class LogMaintenance:
@@ -77,9 +75,6 @@ class LogMaintenance:
         if noted_offset < log.log_end_offset and log.epochs.epoch_at(noted_offset) != log.epochs.epoch_at(
             log.log_end_offset - 1
         ):
-            return True
-        is_old = saved is not None and now_ms - saved.last_append_ms > COMPACTED_CHECKPOINT_MS
-        if is_old and log.config.compacts and noted_offset + 1 < log.log_end_offset:
             return True
         return (
             not has_side_files

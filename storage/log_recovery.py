@@ -46,8 +46,6 @@ class RecoveredLog(NamedTuple):
     """The checkpoint that is on the disk."""
     notes: Sequence[str] = ()
     """Messages for the operator, such as about a truncated tail."""
-    unverified_offsets: range = range(0)
-    """The batches without checksums in the checkpoint. Only other replicas can confirm that they are this log's."""
 
 
 class _Recovery(msgspec.Struct):
@@ -176,8 +174,7 @@ def recover(
         state.roll(now_ms)
     if end >= run.files.lost_end.offset:
         state.forget_lost_end()
-    verified_end = run.recovery_point if saved is not None and saved.crc_sums else log_start
-    return RecoveredLog(state, saved, run.notes, range(verified_end, end))
+    return RecoveredLog(state, saved, run.notes)
 
 
 def _find_segments(run: _Recovery) -> tuple[list[SegmentName], int]:

@@ -48,8 +48,6 @@ class PartitionLog:
         self.config = recovered.state.config
         self.notes = recovered.notes
         """What was repaired when the log was opened, such as a truncated torn tail."""
-        self.unverified_offsets = recovered.unverified_offsets
-        """As in `RecoveredLog`, until they are compared with another replica."""
         self.contested_offsets = range(0)
         """Another replica has different batches there."""
         self.local_start_offset = recovered.state.local_start_offset

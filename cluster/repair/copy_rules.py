@@ -10,8 +10,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from ottla.records.batch import BatchHeader, iter_headers, parse_header
-from ottla.records.record import UNREADABLE, decode_batch
+from ottla.records.batch import BatchHeader, iter_headers
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
 
 
@@ -55,7 +54,7 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
     superseding_offset: int = 0
     """The end of the records for which compaction may have removed older ones, also in a log that it has copied."""
     unverified: tuple[int, int] = (0, 0)
-    """The start and end of the offsets that neither saved checksums nor another replica have confirmed."""
+    """Only release 0.2.0 sets or reads it: the offsets for which a crash has left no saved checksums."""
 
 
 class ReplicaCopy(Struct, frozen=True):
@@ -80,18 +79,6 @@ class ReplicaCopy(Struct, frozen=True):
     def confirms(self, place: tuple[int, int], own: BatchCrc) -> bool:
         """Return whether `crcs` has the same batch."""
         return place in self.crcs and self.crcs[place].crc == own.crc
-
-    def may_have_compacted(self, place: tuple[int, int]) -> bool:
-        """Return whether the log has this offset in this leader epoch, perhaps with another batch or with none."""
-        state, (offset, leader_epoch) = self.state, place
-        is_present = state.start_offset <= offset < state.end_offset
-        may_differ = is_present and (place in self.crcs or offset < state.superseding_offset)
-        return may_differ and LeaderEpochs(state.epochs).epoch_at(offset) == leader_epoch
-
-    def has_verified(self, place: tuple[int, int]) -> bool:
-        """Return whether the log is known to be right at this offset and leader epoch, with or without a batch."""
-        is_trusted = not self.is_damaged and not self.state.is_damaged and place[0] not in range(*self.state.unverified)
-        return is_trusted and self.may_have_compacted(place)
 
 
 class Verdict(Enum):
@@ -176,37 +163,6 @@ def have_same_batches(first: bytes, second: bytes) -> bool | None:
     first_crcs, second_crcs = _comparable_crcs(first), _comparable_crcs(second)
     common = first_crcs.keys() & second_crcs.keys()
     return all(first_crcs[key] == second_crcs[key] for key in common) if common else None
-
-
-def differing_batches(first: bytes, second: bytes) -> set[tuple[int, int]]:
-    """Return the base offsets and leader epochs at which neither log's batch has all records of the other one.
-
-    Compaction rarely explains that: one log must have removed a tombstone sooner, and a value later than the other.
-    This decodes batches, which may take seconds.
-    """
-    first_batches, second_batches = _batches_by_place(first), _batches_by_place(second)
-    common = first_batches.keys() & second_batches.keys()
-    return {place for place in common if not _has_same_origin(first_batches[place], second_batches[place])}
-
-
-def _batches_by_place(batches: bytes) -> dict[tuple[int, int], bytes]:
-    return {
-        (header.base_offset, header.partition_leader_epoch): batches[position : position + header.size]
-        for position, header in iter_headers(batches)
-        if header.records_count
-    }
-
-
-def _has_same_origin(first: bytes, second: bytes) -> bool:
-    if first == second:
-        return True
-    try:
-        fewer, more = map(decode_batch, sorted((first, second), key=lambda batch: parse_header(batch).records_count))
-        # Both are in the order of their offsets, so each search continues where the last one has ended.
-        return all(record in more for record in fewer)
-    except UNREADABLE:
-        # Compaction does not change a batch that it cannot decode.
-        return False
 
 
 def crcs_of(headers: Iterable[BatchHeader], compacted_end: float) -> BatchCrcs:

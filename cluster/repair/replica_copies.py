@@ -61,9 +61,11 @@ class Content(Enum):
     """What a `ReadReplica` requests."""
 
     UNCONTESTED_BATCHES = "uncontested-batches"
-    """For a repair, which gets only what a follower would get. A comparison must get everything."""
+    """For a repair, which gets only what a follower would get."""
     BATCHES = "batches"
+    """Includes contested batches. Only release 0.2.0 requests this, to compare their records after a crash."""
     CRCS = "crcs"
+    """For a comparison, which must also get those of contested batches."""
 
 
 class ReadReplica(Struct, frozen=True):
@@ -125,7 +127,6 @@ class ReplicaCopies:
             high_watermark=partition.high_watermark,
             is_damaged=partition.is_damaged,
             has_old_log=has_old_log,
-            unverified=(partition.log.unverified_offsets.start, partition.log.unverified_offsets.stop),
         )
 
     def is_running(self, node_id: int) -> bool:

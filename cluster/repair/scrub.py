@@ -1,13 +1,11 @@
 """Reads all partition logs of this node from the device at a bounded rate, to find damage before a reader needs the
 records. It also compares the batches with those of the other replicas. The file `scrub-position` lets it continue after
-a restart.
-
-Batches that a start could not verify with saved checksums do not wait for a scrub: they are compared as soon as another
-replica answers, and a read that gets there first compares its own batches.
+a restart, and keeps the contested offsets, which the logs' own files cannot show.
 """
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from uuid import UUID
@@ -18,7 +16,6 @@ from msgspec.structs import replace
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.repair.repairs import DamageReport
 from ottla.cluster.repair.replica_comparison import ComparisonResult, ReplicaComparison
-from ottla.cluster.repair.replica_copies import read_headers
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -59,8 +56,6 @@ class ScrubPosition(msgspec.Struct, frozen=True):
     """The logs that could not be compared, or not be read to their end for another reason than damage."""
     contested: dict[LogKey, tuple[int, int]] = {}
     """The start and end of the logs' `contested_offsets`, for the next start."""
-    unverified: dict[LogKey, tuple[int, int]] = {}
-    """Likewise for their `unverified_offsets`."""
 
 
 class Scrub:
@@ -81,9 +76,6 @@ class Scrub:
         self._obstacles: dict[LogKey, str] = {}
         """Why each contested batch is not replaced yet."""
         self._has_contested = asyncio.Event()
-        self._replaceable: dict[Partition, str] = {}
-        """The replicas that refuse to read an unverified batch, and why each is not replaced yet."""
-        self._has_replaceable = asyncio.Event()
         self._save_lock = asyncio.Lock()
         self._config = config
         self._clock = clock
@@ -98,8 +90,6 @@ class Scrub:
         self.position = self._load() or ScrubPosition(clock.wall_ms())
         for key, opened in directory.logs.items():
             opened.contested_offsets = range(*self.position.contested.get(key, (0, 0)))
-            saved = range(*self.position.unverified.get(key, (0, 0)))
-            opened.unverified_offsets = _covering(opened.unverified_offsets, saved)
         self.read_bytes = 0
         """The bytes that scrubs have read since the node has started."""
         self.remaining_bytes = 0
@@ -127,98 +117,42 @@ class Scrub:
         self._starts += 1
         self._wake.set()
 
-    def has_replaceable_batches(self) -> bool:
-        """Return whether a replica on this node would refuse reads as a leader."""
-        return bool(self._replaceable)
-
     def reports(self) -> Iterator[DamageReport]:
-        """Yield the contested batches, and the replaceable ones that cannot be replaced at once."""
-        for replica, obstacle in self._replaceable.items():
-            if obstacle:
-                yield DamageReport(replica, replica.offsets_to_verify, False, obstacle)
+        """Yield the contested batches."""
         for key in self._contested():
             if (partition := self._partition(key)) is not None:
                 yield DamageReport(partition, partition.log.contested_offsets, False, self._obstacles.get(key, ""))
 
-    async def compare_for_read(self, partition: Partition, headers: Sequence[BatchHeader]) -> bool:
-        """Compare the unverified batches of a read, which waits meanwhile. If no replica answers, it gets them."""
-        return not (await self._compare(partition, headers, has_reader=True)).refuses_reads
-
-    async def compare_for_search(self, partition: Partition) -> bool:
-        """Compare all unverified batches at once, as far as other replicas answer. Raises the errors of a read."""
-        return await self._compare_log(partition, has_reader=True) is None
-
     async def run_scrubs(self) -> None:
         """Scrub at the configured interval and on request, and resolve contested batches, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._compare_unverified())
             tasks.create_task(self._resolve_contested())
-            tasks.create_task(self._replace_unverified())
             await self._unfenced.wait()
+            tasks.create_task(self._add_checksums())
             await self._scrub_when_due()
 
     def _partition(self, key: LogKey) -> Partition | None:
         return self._replicas.partitions.get(TopicIdPartition(UUID(key.topic_id), key.partition))
 
     def _contested(self) -> dict[LogKey, tuple[int, int]]:
-        return _bounds({key: opened.contested_offsets for key, opened in self._directory.logs.items()})
+        contested = ((key, opened.contested_offsets) for key, opened in self._directory.logs.items())
+        return {key: (offsets.start, offsets.stop) for key, offsets in contested if offsets}
 
-    def _unverified(self) -> dict[LogKey, tuple[int, int]]:
-        return _bounds({key: opened.unverified_offsets for key, opened in self._directory.logs.items()})
-
-    async def _compare_unverified(self) -> None:
-        if self._unverified():
-            # The next checkpoint has checksums of these batches, whether they are right or not.
-            await self._save()
-        await self._unfenced.wait()
-        pause_s = 0.0
-        while self._unverified():
-            await asyncio.sleep(pause_s)
-            partitions = filter(None, map(self._partition, self._unverified()))
-            # The compaction of these logs waits, and that of the other replicas may change the batches meanwhile.
-            await self._compare_logs(sorted(partitions, key=lambda partition: not partition.log.config.compacts))
-            pause_s = min(pause_s + RETRY_S, IDLE_S)
-            await self._save()
-
-    async def _compare_logs(self, partitions: list[Partition]) -> None:
-        for partition in partitions:
+    async def _add_checksums(self) -> None:
+        """Give checksums to the segments that release 0.1.0 has written, at the rate of a scrub."""
+        remaining = deque(self._directory.logs)
+        while remaining:
+            if (opened := self._directory.logs.get(key := remaining.popleft())) is None:
+                continue
             try:
-                async for read_bytes in partition.log.repair.add_checksums(RESERVE_BYTES):
+                async for read_bytes in opened.repair.add_checksums(RESERVE_BYTES):
                     await asyncio.sleep(self._allowed_s(read_bytes))
-                await self._compare_log(partition)
             except OttlaError as error:
                 self._lines.write(
-                    logging.WARNING, "a log is compared later", partition=partition.name, error=str(error)
+                    logging.WARNING, "adding checksums failed; will retry", folder=opened.folder, error=str(error)
                 )
-
-    async def _compare_log(self, partition: Partition, *, has_reader: bool = False) -> ComparisonResult | None:
-        """Compare the unverified batches, as far as the other replicas answer. Raises the errors of a read.
-
-        It ends at a result that refuses reads, and returns that. Without a reader, it also ends at any other batch
-        that must be compared again later.
-        """
-        opened, start = partition.log, 0
-        while self._comparison.has_other_replicas(partition):
-            offsets = opened.unverified_offsets
-            first = max(offsets.start, opened.local_start_offset)
-            if first >= (end := min(offsets.stop, opened.log_end_offset)):
-                break
-            if (start := max(start, first)) >= end:
-                return None
-            headers = [header for header in await read_headers(opened, start) if header.base_offset < offsets.stop]
-            result = await self._compare(partition, headers, has_reader=has_reader)
-            if result.refuses_reads:
-                return result
-            if not result.is_complete and not (has_reader and self._comparison.may_get_answers(partition)):
-                return None
-            next_offset = headers[-1].next_offset if headers else offsets.stop
-            # Another comparison may have got further meanwhile.
-            if result.is_complete and start == first and opened.unverified_offsets == offsets:
-                opened.unverified_offsets = range(next_offset, offsets.stop)
-            start = next_offset
-            await asyncio.sleep(0 if has_reader else self._allowed_s(sum(header.size for header in headers)))
-        opened.unverified_offsets = range(0)
-        return None
+                remaining.append(key)
+                await asyncio.sleep(IDLE_S)
 
     async def _resolve_contested(self) -> None:
         while self._contested() or await self._has_contested.wait():
@@ -230,20 +164,6 @@ class Scrub:
                 if (partition := self._partition(key)) and (obstacle := await self._comparison.resolve(partition))
             }
             await self._save()
-            await asyncio.sleep(RESOLVE_EVERY_S)
-
-    async def _replace_unverified(self) -> None:
-        while self._replaceable or await self._has_replaceable.wait():
-            self._has_replaceable.clear()
-            for partition in list(self._replaceable):
-                try:
-                    is_current = self._replicas.partitions.get(partition.identity) is partition
-                    if is_current and (result := await self._compare_log(partition, has_reader=True)):
-                        self._replaceable[partition] = await self._comparison.replace_unverified(partition, result)
-                    else:
-                        del self._replaceable[partition]
-                except OttlaError as error:
-                    self._replaceable[partition] = str(error)
             await asyncio.sleep(RESOLVE_EVERY_S)
 
     async def _scrub_when_due(self) -> None:
@@ -290,7 +210,7 @@ class Scrub:
 
         async def on_part(read_bytes: int, headers: list[BatchHeader]) -> None:
             if (partition := self._partition(key)) is None or not (await self._compare(partition, headers)).is_complete:
-                skip("it is read but not compared, because another replica is silent or has compacted it")
+                skip("it is read but not compared, because another replica is silent")
             await self._pace(read_bytes)
 
         while (offset := max(offset, opened.local_start_offset)) < min(end_offset, opened.log_end_offset):
@@ -311,18 +231,15 @@ class Scrub:
             if self._clock.now_ms() - self._saved_ms >= SAVE_EVERY_MS:
                 await self._save()
 
-    async def _compare(
-        self, partition: Partition, headers: Sequence[BatchHeader], *, has_reader: bool = False
-    ) -> ComparisonResult:
+    async def _compare(self, partition: Partition, headers: Sequence[BatchHeader]) -> ComparisonResult:
         """Compare batches, and note the contested ones."""
-        result = await self._comparison.compare(partition, headers, has_reader=has_reader)
+        result = await self._comparison.compare(partition, headers)
         if offsets := result.contested:
             self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
             partition.log.contested_offsets = _covering(partition.log.contested_offsets, offsets)
             self._has_contested.set()
-        if result.refuses_reads:
-            self._replaceable.setdefault(partition, "")
-            self._has_replaceable.set()
+            # After a crash, nothing else would find these batches before the next scrub.
+            await self._save()
         return result
 
     def _allowed_s(self, read_bytes: int) -> float:
@@ -339,9 +256,7 @@ class Scrub:
         async with self._save_lock:
             self._saved_ms = self._clock.now_ms()
             position = self.position = replace(
-                self.position,
-                contested=self._of_unopened_logs(self.position.contested) | self._contested(),
-                unverified=self._of_unopened_logs(self.position.unverified) | self._unverified(),
+                self.position, contested=self._of_unopened_logs(self.position.contested) | self._contested()
             )
             if position != self._saved:
                 try:
@@ -354,10 +269,6 @@ class Scrub:
         """Return what the next start needs to know about the logs that this one may have failed to open."""
         directory = self._directory
         return {key: offsets for key, offsets in saved.items() if directory.failed and key not in directory.logs}
-
-
-def _bounds(offsets_by_log: dict[LogKey, range]) -> dict[LogKey, tuple[int, int]]:
-    return {key: (offsets.start, offsets.stop) for key, offsets in offsets_by_log.items() if offsets}
 
 
 def _covering(first: range, second: range) -> range:

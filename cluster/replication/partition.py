@@ -4,10 +4,9 @@ Check and append are one step: there is no `await` between reading the state and
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 from uuid import UUID
 
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
@@ -17,13 +16,12 @@ from ottla.cluster.replication.log_results import Appended, LogRead
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.common.callbacks import Callbacks
-from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS, TRANSACTIONS_TOPIC
 from ottla.records import stream
-from ottla.records.batch import BatchHeader, batch_without_records, iter_headers
+from ottla.records.batch import batch_without_records, iter_headers
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import DiskReads
@@ -40,19 +38,6 @@ class TopicIdPartition(NamedTuple):
 
     topic_id: UUID
     partition: int
-
-
-class Comparison(Protocol):
-    """Compares unverified batches with the other replicas, and adds any difference to `contested_offsets`.
-
-    The result is False if compaction has made them differ from those of a replica that may have to replace them.
-    """
-
-    async def compare_for_read(self, partition: "Partition", headers: Sequence[BatchHeader]) -> bool:
-        """Compare these batches."""
-
-    async def compare_for_search(self, partition: "Partition") -> bool:
-        """Compare all of them."""
 
 
 class Partition:
@@ -89,7 +74,6 @@ class Partition:
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
         self.remote = NO_REMOTE_LOG
         """The part of the log that is in an object store, as in the newest metadata."""
-        self.comparison: Comparison
         self._node_id = node_id
         self._compaction_pauses = 0
         self._guard = guard if guard is not None else DiskGuard(log.disk)
@@ -305,18 +289,7 @@ class Partition:
     @property
     def is_compaction_paused(self) -> bool:
         """Whether `pause_compaction` is in effect, or foreign records could remove the right ones."""
-        return self._compaction_pauses > 0 or bool(self.log.contested_offsets or self.offsets_to_verify)
-
-    @property
-    def offsets_to_verify(self) -> range:
-        """The unverified offsets that compaction and searches wait for.
-
-        Release 0.1.0 would never confirm them. Its logs are unverified as a whole, also where it has compacted them.
-        """
-        log = self.log
-        if log.config.metadata_level <= LEVEL_OF_0_1_0:
-            return range(0)
-        return range(max(log.unverified_offsets.start, log.compacted_offset), log.unverified_offsets.stop)
+        return self._compaction_pauses > 0 or bool(self.log.contested_offsets)
 
     @property
     def is_damaged(self) -> bool:
@@ -486,50 +459,25 @@ class Partition:
         except LogOfflineError as error:
             self._failed(error)
             raise
-        if offset < log.unverified_offsets.stop or offset < log.contested_offsets.stop:
-            batches = self._uncontested(batches, reads)
+        if offset < log.contested_offsets.stop:
+            batches = self._uncontested(batches)
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
 
-    async def prepare_search(self) -> None:
-        """Compare the unverified batches, because any batch can decide a search by time.
-
-        Raises SegmentDamagedError if a batch is contested or will be replaced, and the errors of a read.
-        """
-        if self.offsets_to_verify and not await self.comparison.compare_for_search(self):
-            raise self._replaceable_error()
-        self._require_uncontested()
-
-    def _replaceable_error(self) -> SegmentDamagedError:
-        return SegmentDamagedError(
-            f"node {self._node_id} cannot verify its records of {self.name} after a crash, because a replica has "
-            "compacted them: try again, and see `ottla cluster check`"
-        )
-
-    def _require_uncontested(self) -> None:
+    def require_uncontested(self) -> None:
+        """Raise SegmentDamagedError if a batch is contested."""
         if contested := self.log.contested_offsets:
             raise SegmentDamagedError(
                 f"the replicas of {self.name} have different records at the offsets {contested.start} to "
                 f"{contested.stop - 1}: see `ottla cluster check`"
             )
 
-    def _uncontested(self, batches: memoryview, reads: DiskReads) -> memoryview:
-        """Return the batches before the first contested one. Unverified ones are compared first.
-
-        Raises SegmentDamagedError if the first batch is contested or any will be replaced, NotCachedError.
-        """
-        unverified, contested = list[BatchHeader](), self.log.contested_offsets
+    def _uncontested(self, batches: memoryview) -> memoryview:
+        """Return the batches before the first contested one. Raises SegmentDamagedError if that is the first batch."""
         for position, header in iter_headers(batches):
-            if header.last_offset in contested:
+            if header.last_offset in self.log.contested_offsets:
                 if not position:
-                    self._require_uncontested()
-                batches = batches[:position]
-                break
-            if header.last_offset in self.log.unverified_offsets:
-                unverified.append(header)
-        if unverified:
-            key = self, unverified[0].base_offset, unverified[-1].next_offset
-            if not reads.is_allowed(key, partial(self.comparison.compare_for_read, self, unverified)):
-                raise self._replaceable_error()
+                    self.require_uncontested()
+                return batches[:position]
         return batches
 
     def flushed(self) -> None:

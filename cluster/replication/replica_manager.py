@@ -19,7 +19,7 @@ from ottla.cluster.replication.disk_guard import RESERVE_BYTES, DiskGuard
 from ottla.cluster.replication.high_watermarks import StoredHighWatermarks
 from ottla.cluster.replication.isr_proposals import IsrController, IsrProposals
 from ottla.cluster.replication.leader_session import LeaderSession
-from ottla.cluster.replication.partition import Comparison, Partition, TopicIdPartition
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher
 from ottla.cluster.replication.replication_quota import ReplicationQuota, Throttle
@@ -72,7 +72,6 @@ class ReplicaManager:
         """Runs with the arguments of `copy_again`."""
         self.on_damage: Callbacks[Partition] = Callbacks()
         """Runs when a replica needs a repair."""
-        self.comparison: Comparison
         self.partitions: dict[TopicIdPartition, Partition] = {}
         self.stray_logs = StrayLogs(directory)
         self.replaced_logs = ReplacedLogs(directory, self.stray_logs)
@@ -429,7 +428,6 @@ class ReplicaManager:
     def _add(self, identity: TopicIdPartition, topic: str, opened: PartitionLog) -> None:
         high_watermark = self._high_watermarks.stored_offset(identity)
         partition = Partition(identity, topic, opened, self.node_id, self.disk_guard, high_watermark)
-        partition.comparison = self.comparison
         partition.unconfirmed_end = self._unconfirmed.pop(opened, 0)
         partition.on_offline.add(partial(self._offline, partition))
         opened.repair.on_damage.add(partial(self.on_damage.run, partition))

@@ -99,7 +99,8 @@ class OffsetService:
         self, partition: Partition, timestamp_ms: int | None, end_offset: int
     ) -> TimestampedOffset | None:
         """Search both tiers for a time, or for the largest. The log comes first, because records may leave it."""
-        await partition.prepare_search()
+        # Any batch can decide the search.
+        partition.require_uncontested()
         if timestamp_ms is None:
             local = await partition.log.max_timestamp(end_offset=end_offset)
         else:

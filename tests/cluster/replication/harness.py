@@ -4,7 +4,6 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from unittest.mock import AsyncMock
 
 from ottla.cluster.counters import IsrChanges
 from ottla.cluster.peers.network import Peer, PeerStream
@@ -47,7 +46,6 @@ class Harness:
             controller=self,
             isr_changes=IsrChanges(),
         )
-        self.manager.comparison = AsyncMock()
         self.manager.on_log_lost.add(self._lost)
 
     @classmethod
