@@ -245,7 +245,7 @@ def _fingerprints(log: LogState) -> dict[tuple[int, int], Fingerprint]:
 
 
 def _damaged_sequences(log: LogState) -> tuple[int, ...]:
-    return tuple(segment.name.sequence for segment in log.damage.segments(log.local_start_offset))
+    return tuple(segment.name.sequence for segment in log.damage.segments())
 
 
 async def _make_durable(log: LogState, offset: int) -> None:

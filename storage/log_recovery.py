@@ -169,7 +169,7 @@ def recover(
     if saved is not None:
         state.metadata_level = max(state.metadata_level, saved.metadata_level)
         state.damage.incomplete_from = saved.incomplete_from
-    state.damage.note_skipped(producers.skipped, log_start)
+    state.damage.note_skipped(producers.skipped)
     if run.dropped or not segments[-1].can_grow:
         state.roll(now_ms)
     if end >= run.files.lost_end.offset:

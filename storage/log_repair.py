@@ -63,36 +63,11 @@ class LogRepair:
         self._log = log
         self._maintenance = maintenance
         self._compactor = compactor
-        self.on_damage = log.damage.on_change
-
-    @property
-    def is_needed(self) -> bool:
-        """Whether there is anything to check or to repair, if only before the log's start."""
-        return self._log.needs_repair
-
-    def damaged_offsets(self) -> list[range]:
-        """Return the offsets that may be unreadable, in order; all offsets of a segment that is not checked yet."""
-        return self._log.damage.ranges(self._log.local_start_offset)
 
     def damaged_segments(self) -> list[range]:
         """Return the offsets of each segment that needs a repair."""
-        segments = self._log.damage.segments(self._log.local_start_offset)
+        segments = self._log.damage.segments()
         return [range(segment.base_offset, segment.end_offset) for segment in segments]
-
-    @property
-    def is_checked(self) -> bool:
-        """Whether `damaged_offsets` is exact."""
-        damage = self._log.damage
-        return not any(map(damage.is_suspect, damage.segments(self._log.local_start_offset)))
-
-    @property
-    def knows_all_batches(self) -> bool:
-        """Whether the producer states and the leader epochs include the damaged batches."""
-        return self._log.damage.incomplete_from is None
-
-    def set_repairable(self, is_repairable: bool) -> None:
-        """Note whether clients should wait for a repair."""
-        self._log.damage.is_repairable = is_repairable
 
     async def read_damaged(self, offset: int) -> DamagedPart:
         """Return the first part of a checked, damaged range from `offset` on."""
@@ -126,9 +101,9 @@ class LogRepair:
         """Find the damaged ranges of suspect segments, and read again what the disk could not read."""
         log = self._log
         async with self._compactor.lock:
-            if log.active in log.damage.segments(log.local_start_offset):
+            if log.active in log.damage.segments():
                 log.roll(log.clock_ms)
-            for segment in log.damage.segments(log.local_start_offset):
+            for segment in log.damage.segments():
                 if log.damage.is_suspect(segment) or any(damaged.reason == UNREADABLE for damaged in segment.damage):
                     await self._check(_Job(log, self._compactor, segment), reserve_bytes)
 
@@ -181,7 +156,7 @@ class LogRepair:
     async def complete_producers(self) -> None:
         """Rebuild the producer states if they lack batches that are repaired or deleted now."""
         log, offset = self._log, self._log.damage.incomplete_from
-        if offset is None or any(offsets.stop > offset for offsets in self.damaged_offsets()):
+        if offset is None or any(offsets.stop > offset for offsets in log.damage.ranges()):
             return
         async with self._compactor.lock, self._maintenance.lock:
             unchanged = log.unchanged()

@@ -94,7 +94,7 @@ class LogState:
         self.truncations = 0
         """The number of truncations. Only a truncation lowers an offset."""
         self.metadata_level = config.metadata_level
-        self.damage = LogDamage()
+        self.damage = LogDamage(self.folder, lambda: self.local_start_offset)
         self.local_start_offset = local_start_offset
         """At most the log end. It may be inside a batch, and beyond the synced offset."""
         self.log_end_offset = segments[-1].end_offset
@@ -152,11 +152,6 @@ class LogState:
         That release neither stores nor sends a superseding end, so any log may be a partial copy until then.
         """
         return self._knows_superseding_end and self.metadata_level > LEVEL_OF_0_1_0
-
-    @property
-    def needs_repair(self) -> bool:
-        """Whether a segment is suspect or damaged, if only before the log's start, or the producers are incomplete."""
-        return self.damage.incomplete_from is not None or bool(self.damage.segments(self.local_start_offset))
 
     def segment_index(self, offset: int) -> int:
         """Return the index of the segment that contains `offset`, or 0 for an offset before all segments."""
@@ -309,7 +304,7 @@ class LogState:
         self.local_start_offset = self.first_dirty_offset = offset
         self.flush_state.reset(offset)
         self.epochs.clear()
-        self.damage.incomplete_from = None
+        self.damage.note_complete()
         self._ends_at(offset, producers or ProducerStates())
 
     def _drop(self, first: int) -> None:
@@ -328,7 +323,7 @@ class LogState:
         self.first_dirty_offset = min(self.first_dirty_offset, offset)
         self.producers = producers
         self.active.snapshot = producers.encode(self.metadata_level) if len(producers) else None
-        self.damage.note_skipped(producers.skipped, self.local_start_offset)
+        self.damage.note_skipped(producers.skipped)
         self._publish_offsets()
         self.forget_lost_end()
 
@@ -422,7 +417,7 @@ class LogState:
         for segment in self.segments[self.segment_index(offset) :]:
             if segment.end_offset > offset:
                 self.damage.suspect(segment)
-                self.damage.note_skipped([range(offset, self.log_end_offset)], self.local_start_offset)
+                self.damage.note_skipped([range(offset, self.log_end_offset)])
 
     def prepare_for_copies(self, offset: int, epochs: LeaderEpochs) -> None:
         """Prepare for another replica's batches, which are compacted only up to `offset`. `epochs` has theirs."""
@@ -435,8 +430,8 @@ class LogState:
         self.producers = producers
         for segment, snapshot in snapshots.items():
             segment.snapshot, segment.has_side_files = snapshot, False
-        self.damage.incomplete_from = None
-        self.damage.note_skipped(producers.skipped, self.local_start_offset)
+        self.damage.note_complete()
+        self.damage.note_skipped(producers.skipped)
 
     # Durability.
 

@@ -48,8 +48,7 @@ class PartitionLog:
         self.config = recovered.state.config
         self.notes = recovered.notes
         """What was repaired when the log was opened, such as a truncated torn tail."""
-        self.contested_offsets = range(0)
-        """Another replica has different batches there."""
+        self.damage = recovered.state.damage
         self.local_start_offset = recovered.state.local_start_offset
         self.log_end_offset = recovered.state.log_end_offset
         recovered.state.publish_offsets_to(self)
@@ -123,8 +122,8 @@ class PartitionLog:
 
     @property
     def is_damaged(self) -> bool:
-        """Whether the log knows of damage inside it that is not repaired yet."""
-        return self._state.damage.incomplete_from is not None or bool(self.repair.damaged_offsets())
+        """Whether any offset has a `DamageState`."""
+        return bool(self.damage.states())
 
     @property
     def has_lost_checkpoint(self) -> bool:

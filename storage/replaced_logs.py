@@ -100,7 +100,7 @@ class ReplacedLogs:
             # A hole counts as damage, because the batches after it may be the last intact copies.
             open_log = partial(PartitionLog.open, clean=False, now_ms=0, repairable=True, synced_offset=maxsize)
             self._opened[old] = await disk.work(partial(open_log, disk, old.folder, LogConfig()))
-        if not self._opened[old].repair.is_checked:
+        if not self._opened[old].damage.is_checked:
             await self._opened[old].repair.check_segments(reserve_bytes)
 
     async def close_logs(self) -> None:

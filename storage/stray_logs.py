@@ -221,7 +221,7 @@ async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIter
         if log.offline is not None or not unchanged():
             raise LogChangedError(f"{log.folder} was closed or changed while its records were copied")
         start = offset
-        for damaged in log.repair.damaged_offsets() if log.repair.is_checked else ():
+        for damaged in log.damage.ranges() if log.damage.is_checked else ():
             # They cannot be repaired, because the other replicas have another history.
             start = damaged.stop if start in damaged else start
         return log.read(start, READ_BYTES, end_offset=end_offset, reads=reads)

@@ -139,7 +139,7 @@ class CoordinatorRuntime(Generic[MachineT]):
 
     async def _load_after_repair(self, shard: CoordinatorShard[MachineT]) -> None:
         await asyncio.sleep(RELOAD_PAUSE_S)
-        await shard.wait_until(lambda: not shard.partition.is_damaged)
+        await shard.wait_until(lambda: not shard.partition.log.is_damaged)
         if not shard.closed.is_set():
             shard.close()
             self._start_shard(shard.partition.identity)

@@ -190,7 +190,7 @@ class CoordinatorShard(Generic[MachineT]):
         if self.closed.is_set() or self.partition.leader_epoch != self.leader_epoch:
             raise self._not_coordinator()
         if not self._loaded:
-            advice = "it is damaged, see `ottla cluster check`" if self.partition.is_damaged else "try again"
+            advice = "it is damaged, see `ottla cluster check`" if self.partition.log.is_damaged else "try again"
             raise CoordinatorLoadInProgressError(f"this node is still reading {self.partition.name}: {advice}")
         return self.machine
 

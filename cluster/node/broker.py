@@ -372,7 +372,7 @@ class Broker:
         self.controller.in_use = self.replicas.in_use
         self.controller.compare_logs = self.leaderless.compare_logs
         self.lease.is_only_voter = self.controller.is_only_voter
-        self.lease.has_damage = self.repairs.has_damage
+        self.lease.has_damage = lambda: self.repairs.has_damage() or self.scrub.has_contested_batches()
         self.lease.measure = self.health_monitor.measurements
         self.admin.check_store = self.object_storage.check_store
 

@@ -25,6 +25,7 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.storage.errors import CopyAwaitedError, UnusableCopyError
+from ottla.storage.log_damage import DamageState
 from ottla.storage.log_directory import LogDirectory
 
 log = get_logger("repair")
@@ -93,10 +94,11 @@ class Repairs:
     def reports(self) -> Iterator[DamageReport]:
         """Yield the known damage of the open logs."""
         for partition, repair in list(self._repairs.items()):
-            if not self._is_online(partition) or not partition.log.is_damaged:
+            # The scrub reports contested batches.
+            if not self._is_online(partition) or partition.log.damage.states() <= {DamageState.CONTESTED}:
                 continue
             # Without a damaged range, only the producer states are still being rebuilt.
-            for offsets in partition.log.repair.damaged_offsets() or [range(0)]:
+            for offsets in partition.log.damage.ranges() or [range(0)]:
                 obstacles = repair.obstacles.get(offsets)
                 has_no_copy = obstacles is not None and is_final(obstacles.values())
                 is_lost = has_no_copy and isinstance(partition.role, LeaderState)
@@ -146,8 +148,8 @@ class Repairs:
         async with self._repair_lock:
             epoch, repair = partition.leader().leader_epoch, partition.log.repair
             await repair.check_segments(RESERVE_BYTES)
-            if offsets not in repair.damaged_offsets():
-                ranges = ", ".join(f"{damaged.start}-{damaged.stop - 1}" for damaged in repair.damaged_offsets()[:10])
+            if offsets not in (known := partition.log.damage.ranges()):
+                ranges = ", ".join(f"{damaged.start}-{damaged.stop - 1}" for damaged in known[:10])
                 raise InvalidRequestError(f"{description} are not a damaged range: it has {ranges or 'none'}")
             search = CopySearch(self._copies, partition)
             if await search.can_repair(offsets):
@@ -184,7 +186,7 @@ class Repairs:
                 self._lines.write(logging.ERROR, "repair failed", partition=partition.name, error=repair.error)
         if partition.log.offline is not None and self._is_online(partition):
             partition.went_offline(partition.log.offline)
-        if self._is_online(partition) and partition.log.repair.is_needed:
+        if self._is_online(partition) and partition.log.damage.needs_repair:
             repair.due_s = loop.time() + max(repair.pause_s, PAUSE_PER_ATTEMPT * (loop.time() - began_s))
             repair.pause_s = min(2 * repair.pause_s, PAUSE_MAX_S)
             return
@@ -196,12 +198,12 @@ class Repairs:
             partition.wake_readers()
 
     async def _repair(self, partition: Partition, repair: _Repair) -> None:
-        log_repair = partition.log.repair
+        log_repair, damage = partition.log.repair, partition.log.damage
         await log_repair.check_segments(RESERVE_BYTES)
         obstacles: dict[range, dict[Source, Verdict]] = {}
         needs_new_log = False
         for segment in log_repair.damaged_segments():
-            ranges = [offsets for offsets in log_repair.damaged_offsets() if offsets.start in segment]
+            ranges = [offsets for offsets in damage.ranges() if offsets.start in segment]
             searches = {offsets: CopySearch(self._copies, partition) for offsets in ranges}
             if ranges:
                 described = ", ".join(f"{offsets.start} to {offsets.stop - 1}" for offsets in ranges[:10])
@@ -220,7 +222,7 @@ class Repairs:
                 self.repaired_segments += 1
                 repair.pause_s = POLL_S
         repair.obstacles = obstacles
-        log_repair.set_repairable(not any(is_final(sources.values()) for sources in obstacles.values()))
+        damage.set_repairable(not any(is_final(sources.values()) for sources in obstacles.values()))
         await log_repair.complete_producers()
         verdicts = {verdict for sources in obstacles.values() for verdict in sources.values()}
         if needs_new_log or verdicts & {Verdict.INCOMPATIBLE, Verdict.UNUSABLE}:
@@ -237,13 +239,11 @@ class Repairs:
 
     async def _hand_over(self, partition: Partition, state: LeaderState) -> None:
         """Ask for another leader, unless all replicas that could lead are damaged."""
-        registration, log_repair = self._metadata.image.partition(*partition.identity), partition.log.repair
+        registration = self._metadata.image.partition(*partition.identity)
         if registration is None:
             return
         # No follower can get past records that only this log had. The eligible replicas have all committed ones.
-        blocks_followers = not log_repair.knows_all_batches or any(
-            offsets.stop > state.high_watermark for offsets in log_repair.damaged_offsets()
-        )
+        blocks_followers = bool(partition.log.damage.states(state.high_watermark))
         successors = []
         for node_id in sorted({*registration.isr, *(registration.elr if blocks_followers else ())} - {state.node_id}):
             copy = await self._copies.request_copy(Source(node_id), partition)

@@ -68,7 +68,7 @@ class ReplicaComparison:
         Returns what is left to do, or "" if no batch is contested any more.
         """
         opened = partition.log
-        while contested := opened.contested_offsets:
+        while contested := opened.damage.contested:
             offsets = range(max(contested.start, opened.local_start_offset), min(contested.stop, opened.log_end_offset))
             try:
                 headers = await read_headers(opened, offsets.start) if offsets else []
@@ -76,8 +76,8 @@ class ReplicaComparison:
                 return f"another replica had other records there, and {error}"
             headers = [header for header in headers if header.base_offset < offsets.stop]
             start, obstacle = await self._resolve_part(partition, headers) if headers else (contested.stop, "")
-            if opened.contested_offsets == contested:
-                opened.contested_offsets = range(start, contested.stop) if start < contested.stop else range(0)
+            if opened.damage.contested == contested:
+                opened.damage.settle_before(start)
                 partition.wake_readers()
             if obstacle:
                 return obstacle
@@ -119,7 +119,7 @@ class ReplicaComparison:
             if isinstance(role, LeaderState):
                 await self._hand_over(partition, intact)
             elif isinstance(role, FollowerState) and role.leader_id in intact:
-                await self._copies.keep_copy(Source(self._copies.node_id), partition, partition.log.contested_offsets)
+                await self._copies.keep_copy(Source(self._copies.node_id), partition, partition.log.damage.contested)
                 await self._copies.copy_again(partition, "two other replicas have other records")
         except OttlaError as error:
             return f"nodes {_listed(majority)} have other records there, but {error}"

@@ -33,6 +33,7 @@ from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import BatchHeader, iter_headers
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import CopyAwaitedError, DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
+from ottla.storage.log_damage import DamageState
 from ottla.storage.log_repair import CopiedBatches
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.replaced_logs import ReplacedLog
@@ -122,12 +123,7 @@ class ReplicaCopies:
     def state_of(self, partition: Partition) -> ReplicaState:
         """Describe a replica on this node."""
         has_old_log = _old_log(self._replicas, *partition.identity) is not None
-        return replace(
-            _state_of(partition.log),
-            high_watermark=partition.high_watermark,
-            is_damaged=partition.is_damaged,
-            has_old_log=has_old_log,
-        )
+        return replace(_state_of(partition.log), high_watermark=partition.high_watermark, has_old_log=has_old_log)
 
     def is_running(self, node_id: int) -> bool:
         """Return whether a node is worth a request."""
@@ -191,7 +187,7 @@ class ReplicaCopies:
         try:
             async with old_logs.reading(old, RESERVE_BYTES) as opened:
                 copy = await _read(opened, request)
-                if not opened.repair.is_checked:
+                if not opened.damage.is_checked:
                     # The next request finds out which offsets are damaged.
                     return ReplicaCopy(_state_of(opened), request.offset)
         except DiskFullError:
@@ -240,7 +236,7 @@ def _state_of(opened: PartitionLog) -> ReplicaState:
         purged_offset=opened.purged_offset,
         compacted_offset=opened.compacted_offset,
         is_damaged=opened.is_damaged,
-        may_lack_epochs=not opened.repair.knows_all_batches,
+        may_lack_epochs=not opened.damage.is_complete,
         superseding_offset=opened.superseding_end.end_offset,
     )
 
@@ -250,12 +246,12 @@ async def _read(opened: PartitionLog, request: ReadReplica, partition: Partition
 
     Raises LogChangedError, LogOfflineError.
     """
-    offset, repair, unconfirmed = request.offset, opened.repair, None
+    offset, damage, unconfirmed = request.offset, opened.damage, None
     if not opened.local_start_offset <= offset < min(request.end_offset, opened.log_end_offset):
         return ReplicaCopy(_state_of(opened), offset)
     try:
-        if repair.is_checked and any(offset in damaged for damaged in repair.damaged_offsets()):
-            next_offset, distrusted_batches, distrusted = await repair.read_damaged(offset)
+        if damage.is_checked and DamageState.DAMAGED in damage.states(offset, offset + 1):
+            next_offset, distrusted_batches, distrusted = await opened.repair.read_damaged(offset)
             if not distrusted_batches:
                 return ReplicaCopy(_state_of(opened), next_offset, is_damaged=True)
             batches, unconfirmed = memoryview(distrusted_batches), (distrusted.start, distrusted.stop)

@@ -55,7 +55,7 @@ class ScrubPosition(msgspec.Struct, frozen=True):
     skipped_logs: int = 0
     """The logs that could not be compared, or not be read to their end for another reason than damage."""
     contested: dict[LogKey, tuple[int, int]] = {}
-    """The start and end of the logs' `contested_offsets`, for the next start."""
+    """The start and end of the logs' contested offsets, for the next start."""
 
 
 class Scrub:
@@ -88,8 +88,10 @@ class Scrub:
         self._starts = 0
         self._busy_since_ms = 0
         self.position = self._load() or ScrubPosition(clock.wall_ms())
-        for key, opened in directory.logs.items():
-            opened.contested_offsets = range(*self.position.contested.get(key, (0, 0)))
+        for key, bounds in self.position.contested.items():
+            if (opened := directory.logs.get(key)) is not None:
+                opened.damage.contest(range(*bounds))
+                self._has_contested.set()
         self.read_bytes = 0
         """The bytes that scrubs have read since the node has started."""
         self.remaining_bytes = 0
@@ -117,11 +119,15 @@ class Scrub:
         self._starts += 1
         self._wake.set()
 
+    def has_contested_batches(self) -> bool:
+        """Return whether a log on this node has any. This is cheap enough for each heartbeat."""
+        return self._has_contested.is_set()
+
     def reports(self) -> Iterator[DamageReport]:
         """Yield the contested batches."""
         for key in self._contested():
             if (partition := self._partition(key)) is not None:
-                yield DamageReport(partition, partition.log.contested_offsets, False, self._obstacles.get(key, ""))
+                yield DamageReport(partition, partition.log.damage.contested, False, self._obstacles.get(key, ""))
 
     async def run_scrubs(self) -> None:
         """Scrub at the configured interval and on request, and resolve contested batches, until cancelled."""
@@ -135,7 +141,7 @@ class Scrub:
         return self._replicas.partitions.get(TopicIdPartition(UUID(key.topic_id), key.partition))
 
     def _contested(self) -> dict[LogKey, tuple[int, int]]:
-        contested = ((key, opened.contested_offsets) for key, opened in self._directory.logs.items())
+        contested = ((key, opened.damage.contested) for key, opened in self._directory.logs.items())
         return {key: (offsets.start, offsets.stop) for key, offsets in contested if offsets}
 
     async def _add_checksums(self) -> None:
@@ -155,14 +161,15 @@ class Scrub:
                 await asyncio.sleep(IDLE_S)
 
     async def _resolve_contested(self) -> None:
-        while self._contested() or await self._has_contested.wait():
-            self._has_contested.clear()
+        while await self._has_contested.wait():
             # A restarted node has its logs before it has its partitions.
             self._obstacles = {
                 key: obstacle
                 for key in self._contested()
                 if (partition := self._partition(key)) and (obstacle := await self._comparison.resolve(partition))
             }
+            if not self._contested():
+                self._has_contested.clear()
             await self._save()
             await asyncio.sleep(RESOLVE_EVERY_S)
 
@@ -236,7 +243,7 @@ class Scrub:
         result = await self._comparison.compare(partition, headers)
         if offsets := result.contested:
             self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
-            partition.log.contested_offsets = _covering(partition.log.contested_offsets, offsets)
+            partition.log.damage.contest(offsets)
             self._has_contested.set()
             # After a crash, nothing else would find these batches before the next scrub.
             await self._save()
@@ -269,7 +276,3 @@ class Scrub:
         """Return what the next start needs to know about the logs that this one may have failed to open."""
         directory = self._directory
         return {key: offsets for key, offsets in saved.items() if directory.failed and key not in directory.logs}
-
-
-def _covering(first: range, second: range) -> range:
-    return range(min(first.start, second.start), max(first.stop, second.stop)) if first and second else first or second

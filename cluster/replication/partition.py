@@ -21,11 +21,11 @@ from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS, TRANSACTIONS_TOPIC
 from ottla.records import stream
-from ottla.records.batch import batch_without_records, iter_headers
+from ottla.records.batch import batch_without_records
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import DiskReads
-from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, SegmentDamagedError, TooManyFilesError
+from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
 from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
@@ -288,13 +288,8 @@ class Partition:
 
     @property
     def is_compaction_paused(self) -> bool:
-        """Whether `pause_compaction` is in effect, or foreign records could remove the right ones."""
-        return self._compaction_pauses > 0 or bool(self.log.contested_offsets)
-
-    @property
-    def is_damaged(self) -> bool:
-        """Whether some records cannot be read until the log is repaired or copied again."""
-        return self.log.is_damaged or bool(self.log.contested_offsets)
+        """Whether `pause_compaction` is in effect."""
+        return self._compaction_pauses > 0
 
     def advance_local_start(self, offset: int) -> None:
         """Delete the committed records before `offset` from the log; durable with its next checkpoint."""
@@ -459,26 +454,9 @@ class Partition:
         except LogOfflineError as error:
             self._failed(error)
             raise
-        if offset < log.contested_offsets.stop:
-            batches = self._uncontested(batches)
+        if offset < log.damage.contested.stop:
+            batches = log.damage.uncontested(batches)
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
-
-    def require_uncontested(self) -> None:
-        """Raise SegmentDamagedError if a batch is contested."""
-        if contested := self.log.contested_offsets:
-            raise SegmentDamagedError(
-                f"the replicas of {self.name} have different records at the offsets {contested.start} to "
-                f"{contested.stop - 1}: see `ottla cluster check`"
-            )
-
-    def _uncontested(self, batches: memoryview) -> memoryview:
-        """Return the batches before the first contested one. Raises SegmentDamagedError if that is the first batch."""
-        for position, header in iter_headers(batches):
-            if header.last_offset in self.log.contested_offsets:
-                if not position:
-                    self.require_uncontested()
-                return batches[:position]
-        return batches
 
     def flushed(self) -> None:
         """Update the high watermark after the log's durable end has moved."""

@@ -268,7 +268,7 @@ class ReplicaManager:
             partition.close()
             # These refer to the partition. Without the reference cycles, its memory is freed at once.
             partition.on_offline.clear()
-            partition.log.repair.on_damage.clear()
+            partition.log.damage.on_change.clear()
 
     def copy_again(self, identity: TopicIdPartition, reason: str, *, may_be_in_sync: bool = True) -> None:
         """Replace a follower's log, or one that cannot be opened, with a new copy (`failover/log_replacement`).
@@ -430,12 +430,12 @@ class ReplicaManager:
         partition = Partition(identity, topic, opened, self.node_id, self.disk_guard, high_watermark)
         partition.unconfirmed_end = self._unconfirmed.pop(opened, 0)
         partition.on_offline.add(partial(self._offline, partition))
-        opened.repair.on_damage.add(partial(self.on_damage.run, partition))
+        opened.damage.on_change.add(partial(self.on_damage.run, partition))
         self.partitions[identity] = partition
         self._by_log[opened] = partition
         if opened.offline is not None:
             partition.went_offline(opened.offline)
-        elif opened.repair.is_needed:
+        elif opened.damage.needs_repair:
             self.on_damage.run(partition)
 
     def _offline(self, partition: Partition) -> None:

@@ -78,11 +78,7 @@ def require_known_gaps(partition: Partition) -> None:
 def diverged_offset(partition: Partition, unclean_epoch: int) -> int | None:
     """Return the first offset at which a log from before an unclean election differs from the uploaded records."""
     log, remote = partition.log, partition.remote
-    if (
-        remote.is_downloading
-        or log.epoch_at(log.log_end_offset - 1) >= unclean_epoch
-        or not log.repair.knows_all_batches
-    ):
+    if remote.is_downloading or log.epoch_at(log.log_end_offset - 1) >= unclean_epoch or not log.damage.is_complete:
         return None
     # Compacted records were committed, and release 0.1.0 did not keep the first batch of each epoch.
     offsets = range(

@@ -100,7 +100,7 @@ class OffsetService:
     ) -> TimestampedOffset | None:
         """Search both tiers for a time, or for the largest. The log comes first, because records may leave it."""
         # Any batch can decide the search.
-        partition.require_uncontested()
+        partition.log.damage.require_uncontested()
         if timestamp_ms is None:
             local = await partition.log.max_timestamp(end_offset=end_offset)
         else:

@@ -62,7 +62,7 @@ class Compactor:
         """
         async with self.lock:
             segments = _candidates(self.log, end_offset, now_ms)
-            if not segments or self.is_over or self.log.needs_repair:
+            if not segments or self.is_over or self.log.damage.blocks_compaction:
                 return NOTHING
             run = _Run(self, segments, now_ms, removes)
             if not self.maintenance.has_noted(segments[-1]):
@@ -188,8 +188,7 @@ class _Run:
 
     def _is_valid(self) -> bool:
         log = self._log
-        if log.needs_repair:
-            # Tombstones must stay for the records that a repair brings back.
+        if log.damage.blocks_compaction:
             return False
         return (
             not self._compactor.is_over

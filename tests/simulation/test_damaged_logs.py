@@ -568,7 +568,7 @@ async def test_a_damaged_leader_is_repaired_from_a_follower_that_it_refuses() ->
         await cluster.start(2, 3)
         await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
         await cluster.change(ElectLeaders(unclean=True))
-        assert not cluster.replica_on(2).log.repair.knows_all_batches
+        assert not cluster.replica_on(2).log.damage.is_complete
         await cluster.start(1)
         await until_equal(cluster, (1, 2))
         assert await cluster.read() == RECORDS

@@ -134,6 +134,26 @@ async def test_only_the_contested_batches_are_withheld_also_after_a_restart() ->
         assert isinstance(by_time.error, SegmentDamagedError)
 
 
+@pytest.mark.parametrize("has_fault", [False, True])
+async def test_elections_and_heartbeats_count_contested_batches_as_damage(has_fault: bool) -> None:
+    async with replicated_topic((1, 2)) as cluster:
+        await cluster.fill(range(30))
+        await cluster.kill(1)
+        if has_fault:
+            misdirect(cluster, 1)
+        await cluster.start(1)
+        await lead_with(cluster, 1, 2)
+        broker_of(cluster, 1).scrub.start_now()
+        await until(lambda: not broker_of(cluster, 1).scrub.is_running, LIMIT_S, "the scrub")
+        assert broker_of(cluster, 1).lease.has_damage() == has_fault
+        await cluster.cut_power(*NODES)
+        await cluster.start(*NODES)
+        await cluster.until_in_sync()
+        assert cluster.registration.leader == (2 if has_fault else 1)
+        await cluster.move_to(1)
+        await until(lambda: not broker_of(cluster, 1).lease.has_damage(), LIMIT_S, "an intact node")
+
+
 async def test_a_new_follower_gets_no_contested_batch_and_so_casts_no_vote() -> None:
     async with replicated_topic((1, 2)) as cluster:
         await misdirect_during_a_crash(cluster, 1)
@@ -175,7 +195,7 @@ async def test_a_batch_stays_contested_when_the_other_replica_no_longer_has_its_
             await cluster.configure({"segment.ms": "1000"})
             await until(lambda: cluster.replica_on(2).log.compacted_offset == 30, LIMIT_S, "the compaction")
         await asyncio.sleep(30)
-        assert cluster.replica_on(1).log.contested_offsets == range(10, 12)
+        assert cluster.replica_on(1).log.damage.contested == range(10, 12)
         assert any("had other records there" in problem for problem in await problems_after_a_scrub(cluster, 10))
 
 

@@ -102,7 +102,7 @@ async def test_damage_and_errors_of_a_thread_reach_the_reader() -> None:
     disk.fail_reads = errno.EIO
     with pytest.raises(LogDamagedError, match="cannot read"):
         await read_without_blocking(partial(read, log, 10))
-    assert any(10 in offsets for offsets in log.repair.damaged_offsets())
+    assert any(10 in offsets for offsets in log.damage.ranges())
     assert log.offline is None
 
 

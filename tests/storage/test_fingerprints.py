@@ -52,7 +52,7 @@ async def test_a_segment_of_another_log_is_damage(restarts: bool, is_read: bool)
             list(log.segments[1].only_intact(log.segments[1].batches(7)))
     assert await scrub(log) == [range(5, 10)]
     log = restart(log)
-    assert log.repair.damaged_offsets() == [range(5, 10)]
+    assert log.damage.ranges() == [range(5, 10)]
     await repair(log, copies_from(intact))
     assert_equal(restart(log), intact)
 

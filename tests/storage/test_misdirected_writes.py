@@ -15,6 +15,7 @@ from ottla.storage.errors import LogDamagedError
 from ottla.storage.indexes.index_files import SavedIndexes
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.log_config import LogConfig
+from ottla.storage.log_damage import DamageState
 from ottla.storage.log_repair import CopiedBatches
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX
@@ -68,7 +69,7 @@ async def test_a_truncation_does_not_hide_the_end_of_the_write(start: int, resta
     await misdirect(log, 5, 40)
     log.advance_local_start(start)
     log.truncate_to(30, await log.plan_truncation(30))
-    assert not log.repair.is_needed, "the truncation has met the damage"
+    assert not log.damage.needs_repair, "the truncation has met the damage"
     await log.checkpoint()
     assert log.is_damaged
     log = restart(log) if restarts else log
@@ -133,7 +134,7 @@ async def test_a_torn_write_casts_no_doubt_on_the_batches_after_distant_damage()
     disk.overwrite(path, disk.files()[path][:-1])
     disk.flip_bit(path, 100)
     log = restart(log)
-    assert (log.repair.damaged_offsets(), log.log_end_offset, truncated_bytes(log)) == ([range(1)], 6, 0)
+    assert (log.damage.ranges(), log.log_end_offset, truncated_bytes(log)) == ([range(1)], 6, 0)
 
 
 # In batches. Every fifth batch has an index entry.
@@ -485,3 +486,24 @@ async def test_stale_sums_and_indexes_cause_no_alarm(seed: int) -> None:
         await log.repair.check_segments(0)
         assert (log.is_damaged, log.lost_end) == (False, False)
     assert await scrub(log) == []
+
+
+async def test_each_state_of_damage_applies_only_to_its_offsets() -> None:
+    log = await log_of(10)
+
+    def offsets_in(state: DamageState) -> list[int]:
+        return [offset for offset in range(10) if state in log.damage.states(offset, offset + 1)]
+
+    assert not log.damage.states()
+    disk_of(log).flip_bit(log.segments[0].path, 2 * SIZE + 100)
+    with pytest.raises(LogDamagedError):
+        log.read(2, SIZE, end_offset=10, reads=BLOCKING)
+    assert offsets_in(DamageState.SUSPECT) == list(range(10))
+    await log.repair.check_segments(0)
+    log.damage.note_skipped([range(8, 9)])
+    log.damage.contest(range(6, 7))
+    log.damage.contest(range(4, 5))
+    assert [offsets_in(state) for state in DamageState] == [[], [2], [8, 9], [4, 5, 6]]
+    log.advance_local_start(3)
+    log.damage.settle_before(7)
+    assert log.damage.states() == {DamageState.INCOMPLETE}

@@ -410,7 +410,7 @@ def test_a_truncation_that_cannot_read_changes_nothing(disk: SimDisk, log: Parti
     with pytest.raises(LogDamagedError):
         run(log.plan_truncation(2)) if only_plans else log.truncate_to(2)
     assert (log.log_end_offset, disk.files()) == (6, before)
-    assert log.repair.is_needed
+    assert log.damage.needs_repair
 
 
 def test_the_truncation_point_at_the_end_of_a_segment_keeps_all_of_it(log: PartitionLog) -> None:

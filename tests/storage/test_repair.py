@@ -211,7 +211,7 @@ async def test_offsets_without_a_copy_stay_damaged_until_their_loss_is_accepted(
     log = restart(log)
     await repair(log, copies_from(intact, missing=range(first, first + 1)))
     log = restart(log)
-    (lost,) = log.repair.damaged_offsets()
+    (lost,) = log.damage.ranges()
     assert [base for base, _, _ in batches_of(intact) if base in lost] == [first]
     assert unreadable_offsets(log, intact) == list(lost)
     await repair(log, copies_from(intact, missing=lost), accepted=lost)
@@ -353,7 +353,7 @@ async def test_damage_before_the_start_needs_no_copy() -> None:
     disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)
     log.advance_local_start(3)
     await repair(log, copies_from(await plain_log(0)))
-    assert not log.repair.is_needed
+    assert not log.damage.needs_repair
     assert values_of(restart(log)) == [b"%02d" % offset for offset in range(3, 14)]
 
 
@@ -367,7 +367,7 @@ async def test_a_follower_truncates_within_damage_and_keeps_the_offsets_before()
         replica.truncate_to(8)
     await log.checkpoint()
     log = restart(log)
-    assert log.repair.damaged_offsets() == [range(6, 8)]
+    assert log.damage.ranges() == [range(6, 8)]
     await repair(log, copies_from(intact))
     assert_equal(log, intact)
 
@@ -381,7 +381,7 @@ async def test_a_start_finds_damage_in_a_trusted_segment_that_it_has_to_replay()
     with pytest.raises(LogDamagedError, match="offsets 1 to 1 are lost here; nothing was truncated"):
         PartitionLog.open(log.disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)
     log = restart(log)
-    assert (log.repair.damaged_offsets(), log.log_end_offset) == ([range(1, 2)], 12)
+    assert (log.damage.ranges(), log.log_end_offset) == ([range(1, 2)], 12)
     await repair(log, copies_from(intact))
     assert_equal(log, intact)
 
@@ -415,11 +415,11 @@ async def test_the_batches_between_two_damaged_ones_are_distrusted(then: str, re
     if then == "a truncation":
         log.truncate_to(12)
     damaged = range(10, 12 if then == "a truncation" else 13)
-    assert (log.repair.damaged_offsets(), unreadable_offsets(log, intact)) == ([damaged], list(damaged))
+    assert (log.damage.ranges(), unreadable_offsets(log, intact)) == ([damaged], list(damaged))
     for _ in range(2):
         await log.checkpoint()
         log = restart(log) if restarts else log
-        assert log.repair.damaged_offsets() == await scrub(log) == [damaged]
+        assert log.damage.ranges() == await scrub(log) == [damaged]
     assert (await log.repair.read_damaged(11)).distrusted_batches, "a second log could not confirm them"
     await log.repair.repair_segment(10, copies_from(intact), 0)
     assert batches_of(log) == batches_of(intact)[: log.log_end_offset]
@@ -480,7 +480,7 @@ async def test_a_copy_with_a_lower_offset_or_epoch_changes_nothing(offset: int, 
     before = disk_of(log).files()
     with pytest.raises(UnusableCopyError, match="cannot follow offset 6 of epoch 2"):
         await log.repair.repair_segment(5, copies, 0)
-    assert (disk_of(log).files(), log.repair.damaged_offsets()) == (before, [range(7, 8)])
+    assert (disk_of(log).files(), log.damage.ranges()) == (before, [range(7, 8)])
 
 
 async def test_a_read_checks_the_leader_epoch_where_it_compares_no_sums() -> None:

@@ -69,7 +69,7 @@ async def scrub(log: PartitionLog) -> list[range]:
     while offset < log.log_end_offset:
         offset = await log.repair.scrub_segment(offset, unpaced)
     await log.repair.check_segments(0)
-    return log.repair.damaged_offsets()
+    return log.damage.ranges()
 
 
 async def repair(log: PartitionLog, copies: Copies, accepted: range = range(0)) -> None:
@@ -94,7 +94,7 @@ def unreadable_offsets(log: PartitionLog, intact: PartitionLog) -> list[int]:
 
 
 def assert_equal(log: PartitionLog, intact: PartitionLog) -> None:
-    assert not log.repair.is_needed
+    assert not log.damage.needs_repair
     assert batches_of(log) == batches_of(intact)
     assert log.leader_epochs() == intact.leader_epochs()
     assert state_of(log).producers.view() == state_of(intact).producers.view()

@@ -28,7 +28,7 @@ from ottla.records.stream import batch_count
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, disk, flush, lead, pipes, quota, replica
-from tests.storage.batches import NOW_MS, batch, state_of
+from tests.storage.batches import NOW_MS, batch
 from tests.support.clocks import SetClock
 from tests.support.compaction import compact
 
@@ -165,7 +165,7 @@ def test_a_leader_makes_nobody_truncate_while_damage_hides_its_epochs() -> None:
             return update.error, update.diverged_at is not None
 
         assert await answer_to_longer_log(2) == (ErrorCode.NONE, True)
-        state_of(leader.log).damage.note_skipped([range(1)], 0)
+        leader.log.damage.note_skipped([range(1)])
         assert await answer_to_longer_log(3) == (ErrorCode.KAFKA_STORAGE_ERROR, False)
 
     simulate(_subscribed(work))
