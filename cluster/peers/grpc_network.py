@@ -54,6 +54,8 @@ CALLS = ""
 SETTLED = frozenset(grpc.ChannelConnectivity) - {grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING}
 TLS_FAILURE = re.compile(r"SSL routines|CERTIFICATE_VERIFY_FAILED|Hostname Verification|not in peer certificate")
 """Finds the errors of gRPC that an operator must fix, unlike those of a peer that is down."""
+UNKNOWN_NAME = frozenset({socket.EAI_NONAME, socket.EAI_NODATA})
+"""The resolver's answers that a name has no address. With its other errors, such as EAI_AGAIN, it does not know."""
 
 TCP_USER_TIMEOUT_MS = 2000
 """Both ends give up a connection if sent data is not confirmed for this long.
@@ -211,17 +213,17 @@ class GrpcPeerNetwork:
             raise PeerGoneError(f"{peer} did not accept the connection")
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
-        """Check with a TCP connect whether a process listens. A name that no longer resolves means a dead host.
+        """Check with a TCP connect whether a process listens. A name that no longer exists means a dead host.
 
-        Other errors may be local, such as no route or no free file descriptor, and do not prove that the peer is dead.
+        Other errors do not prove that the peer is dead: a name server that fails, no route, or no free file descriptor.
         """
         try:
             async with asyncio.timeout(timeout_s):
                 opened = await connect(peer.address)
         except ConnectionRefusedError:
             return Probe.DEAD
-        except socket.gaierror:
-            return Probe.DEAD if _has_descriptor() else Probe.SILENT
+        except socket.gaierror as error:
+            return Probe.DEAD if error.errno in UNKNOWN_NAME and _has_descriptor() else Probe.SILENT
         except OSError:
             return Probe.SILENT
         opened.close()

@@ -2,13 +2,15 @@
 
 import asyncio
 import random
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
-from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, PeerService
+from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, PeerService, Probe
 from ottla.cluster.replication.frames import FRAME_BYTES
 from ottla.local.ports import free_base_port
 from ottla.storage.log_config import MAX_BATCH_BYTES
@@ -123,3 +125,12 @@ async def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() 
             limits_ms = list(unconfirmed_ms(int(peer.address.rpartition(":")[2])))
         assert len(limits_ms) == 2
         assert all(0 < each <= 3000 for each in limits_ms)
+
+
+@pytest.mark.parametrize(
+    ("code", "found"),
+    [(socket.EAI_NONAME, Probe.DEAD), (socket.EAI_AGAIN, Probe.SILENT), (socket.EAI_FAIL, Probe.SILENT)],
+)
+async def test_a_failing_name_server_proves_no_death(code: int, found: Probe, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ottla.cluster.peers.grpc_network.connect", AsyncMock(side_effect=socket.gaierror(code, "")))
+    assert await GrpcPeerNetwork(1, "127.0.0.1:0", lambda: "").probe(Peer(2, "node2:9190"), LIMIT_S) is found
