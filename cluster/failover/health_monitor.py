@@ -9,8 +9,10 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.address_book import AddressBook
-from ottla.cluster.peers.network import PeerGoneError, PeerNetwork, PeerRefusedError
-from ottla.cluster.peers.raft_links import PING
+from ottla.cluster.peers.network import PeerGoneError, PeerRefusedError, TrafficClass
+from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.cluster.peers.router import Router
+from ottla.cluster.peers.routes import Route
 from ottla.cluster.replication.late_replicas import SAMPLE_MS, LateReplicas
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -83,7 +85,8 @@ class HealthMonitor:
     def __init__(
         self,
         disk: Disk,
-        network: PeerNetwork,
+        router: Router,
+        links: RaftLinks,
         addresses: AddressBook,
         metadata: Metadata,
         driver: RaftDriver,
@@ -92,7 +95,8 @@ class HealthMonitor:
         clock: Clock,
     ) -> None:
         self._disk = disk
-        self._network = network
+        self._router = router
+        self._links = links
         self._addresses = addresses
         self._metadata = metadata
         self._driver = driver
@@ -101,7 +105,8 @@ class HealthMonitor:
         self._now_ms = clock.now_ms
         self._lines = RateLimitedLogger(log, LASTING_S)
         self._syncs = Stopwatch(SLOW_SYNC_MS)
-        self._pings: dict[int, Stopwatch] = {}
+        self._pings: dict[tuple[int, int], Stopwatch] = {}
+        """By node id and broker epoch, so that the silence of a process does not count against its successor."""
         self._loads_ms: deque[int] = deque(maxlen=LOAD_SECONDS)
         self._lacks_descriptors = False
         self._probe_due = asyncio.Event()
@@ -114,8 +119,10 @@ class HealthMonitor:
             sync_ms=self._syncs.shortest_ms(now_ms),
             round_trip_ms={
                 node_id: round_trip_ms
-                for node_id, stopwatch in self._pings.items()
-                if (round_trip_ms := stopwatch.shortest_ms(now_ms)) is not None
+                for (node_id, broker_epoch), stopwatch in self._pings.items()
+                if self._is_live_peer(node_id)
+                and broker_epoch == self._broker_epoch(node_id)
+                and (round_trip_ms := stopwatch.shortest_ms(now_ms)) is not None
             },
             write_load_ms=sum(self._loads_ms) // LOAD_SECONDS,
             lacks_descriptors=self._lacks_descriptors,
@@ -126,12 +133,14 @@ class HealthMonitor:
         """Return how long the last sync of one byte took; 0 if none has ended within this time."""
         return self._syncs.last_ms(self._now_ms() - int(1000 * within_s)) / 1000
 
-    def find_relay(self, node_id: int) -> int | None:
-        """Return the broker that relays requests to a node while the link to it is bad, otherwise None."""
+    def find_route(self, node_id: int, traffic: TrafficClass) -> Route:
+        """Return the nodes that relay requests to a node. All avoid a silent link, and those of clients any bad one."""
         health, image = self._lease.health, self._metadata.image
-        if not health.degradations or image.metadata_level < RELAY_LEVEL:
-            return None
-        return health.present().relay(self._driver.node_id, node_id, filter(self._is_live_peer, image.brokers))
+        if traffic is TrafficClass.CLIENTS and health.degradations and image.metadata_level >= RELAY_LEVEL:
+            relay = health.present().relay(self._driver.node_id, node_id, filter(self._is_live_peer, image.brokers))
+            if relay is not None:
+                return (relay,)
+        return self._router.find_route(node_id)
 
     async def run_measurements(self) -> None:
         """Measure the disk and the links until cancelled."""
@@ -144,10 +153,7 @@ class HealthMonitor:
                 written_bytes, written_logs = self._replicas.disk_guard.take_writes()
                 self._loads_ms.append(written_bytes // BYTES_PER_MS + written_logs * MS_PER_LOG)
                 self._check_descriptors()
-                for node_id in self._metadata.image.brokers:
-                    if node_id not in self._pings and self._is_live_peer(node_id):
-                        self._pings[node_id] = Stopwatch(SLOW_ROUND_TRIP_MS)
-                        tasks.create_task(self._ping(node_id))
+                self._start_pings(tasks)
 
     async def _watch_replication(self) -> None:
         late_replicas = self._late_replicas
@@ -170,19 +176,43 @@ class HealthMonitor:
         broker = self._metadata.image.brokers.get(node_id)
         return broker is not None and not broker.fenced and node_id != self._driver.node_id
 
-    async def _ping(self, node_id: int) -> None:
-        stopwatch = self._pings[node_id]
-        while self._is_live_peer(node_id) and (peer := self._addresses.find(node_id)):
+    def _broker_epoch(self, node_id: int) -> int:
+        broker = self._metadata.image.brokers.get(node_id)
+        return -1 if broker is None else broker.broker_epoch
+
+    def _needs_pings(self, node_id: int) -> bool:
+        """Return whether a peer may be running. A fenced member may only lack a route to the controller."""
+        if self._is_live_peer(node_id):
+            return True
+        is_member = self._driver.node.membership.find(node_id) is not None
+        return is_member and node_id != self._driver.node_id and node_id not in self._links.dead
+
+    def _start_pings(self, tasks: asyncio.TaskGroup) -> None:
+        members = (member.node_id for member in self._driver.node.membership.members)
+        peer_ids = sorted(filter(self._needs_pings, {*self._metadata.image.brokers, *members}))
+        self._router.set_peers(peer_ids)
+        for node_id in peer_ids:
+            if (process := (node_id, self._broker_epoch(node_id))) not in self._pings:
+                self._pings[process] = Stopwatch(SLOW_ROUND_TRIP_MS)
+                tasks.create_task(self._ping(*process))
+
+    async def _ping(self, node_id: int, broker_epoch: int) -> None:
+        stopwatch = self._pings[node_id, broker_epoch]
+        while (
+            self._needs_pings(node_id)
+            and broker_epoch == self._broker_epoch(node_id)
+            and (peer := self._addresses.find(node_id))
+        ):
             stopwatch.begin(self._now_ms())
             try:
-                await self._network.call(peer, PING, b"", BROKEN_ROUND_TRIP_MS / 1000)
+                await self._router.ping(peer, BROKEN_ROUND_TRIP_MS / 1000)
             except (PeerGoneError, PeerRefusedError):
                 await asyncio.sleep(CHECK_S)
                 continue
             # After a slow answer, the next ping shows at once whether one of the processes was only paused.
             if stopwatch.end(self._now_ms()) < SLOW_ROUND_TRIP_MS:
                 await asyncio.sleep(PING_S)
-        del self._pings[node_id]
+        del self._pings[node_id, broker_epoch]
 
     def _check_descriptors(self) -> None:
         self._lacks_descriptors = False

@@ -46,6 +46,7 @@ from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.cluster.peers.router import Router
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.repair.replica_comparison import ReplicaComparison
@@ -179,6 +180,7 @@ class Broker:
             snapshot_log_bytes=config.metadata_log_max_record_bytes_between_snapshots,
         )
         self.addresses = AddressBook(self.metadata, self.driver)
+        self.router = Router(self.node_id, environment.network, self.links, self.metadata, self.clock)
         self.rpc = PeerRpc(self.node_id, environment.network, self.addresses)
         self.controller_location = ControllerLocator(self.driver, self.links)
         self.quorum_port = QuorumPort(self.driver, self.links)
@@ -276,10 +278,10 @@ class Broker:
             self.node_id, self.metadata, self.lease, self.replicas, self.follower.pending_logs, self.authorizer
         )
         self.readiness = Readiness(self.lease, self.driver, self.replicas, self.controller_location, self.metadata)
-        disk, network = self.environment.disk, self.environment.network
         self.health_monitor = HealthMonitor(
-            disk=disk,
-            network=network,
+            disk=self.environment.disk,
+            router=self.router,
+            links=self.links,
             addresses=self.addresses,
             metadata=self.metadata,
             driver=self.driver,
@@ -367,7 +369,8 @@ class Broker:
 
         None of them has a default, because a missing line here would then switch a safeguard off without an error.
         """
-        self.rpc.find_relay = self.health_monitor.find_relay
+        self.links.find_route = self.router.find_route
+        self.rpc.find_route = self.health_monitor.find_route
         self.health_watch.last_announced = lambda: self.lease.health
         self.controller.in_use = self.replicas.in_use
         self.controller.compare_logs = self.leaderless.compare_logs
@@ -396,6 +399,7 @@ class Broker:
         """
         self.metadata.on_change.add(self._metadata_changed)
         self.controller.on_deposed.add(self.lease.deposed)
+        self.links.on_death.add(self.router.peer_unreachable)
         self.links.on_death.add(self.driver.peer_unreachable)
         self.links.on_death.add(self.controller.peer_unreachable)
         self.links.on_change.add(self.leader_liveness.wake_waiters)

@@ -24,7 +24,7 @@ class BrokerPeerService:
             return msgspec.msgpack.encode(self._broker.joiner.introduction())
         self._broker.links.heard_from(source)
         if method == PING:
-            return b""
+            return self._broker.router.answer_ping(request)
         endpoint = self._broker.rpc.endpoints.get(method)
         if endpoint is None:
             raise InvalidRequestError(f"node {source} called {method}, which this release does not know")
@@ -52,4 +52,5 @@ class BrokerPeerService:
     async def _raft(self, stream: PeerStream) -> None:
         await stream.send(protocol_frame())
         while True:
-            self._broker.driver.receive(self._broker.links.received(await stream.receive()))
+            if (message := self._broker.links.received(stream.peer_id, await stream.receive())) is not None:
+                self._broker.driver.receive(message)

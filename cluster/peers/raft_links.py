@@ -3,15 +3,22 @@
 A link is a stream to another member that is kept open. When it breaks, the peer is probed at once: a refused connection
 means a dead process, which is reported (`on_death`) long before any lease expires. A link that cannot be opened is
 probed again after a short pause.
+
+While a link is silent, other members relay its messages (`routes.py`). No probe reaches the peer then, so the last
+relay reports a refused connection back along the route.
 """
 
 import asyncio
 import random
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from math import inf
+
+import msgspec
 
 from ottla.cluster.peers import network as peer_network
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream, Probe
+from ottla.cluster.peers.routes import DIRECT, OnwardRoute, Route
 from ottla.common.callbacks import Callbacks
 from ottla.common.concurrency import run_until_first_ends
 from ottla.common.node_log import get_logger
@@ -31,6 +38,29 @@ MIN_RENEWAL_AGE_S = 2.0
 # A process that is being killed accepts connections for a few milliseconds, so the first probes follow quickly.
 PAUSE_MIN_S = 0.004
 PAUSE_MAX_S = 0.3
+# A relay's report of a death counts for this long, which covers a failover. No probe would notice the peer's return.
+REPORTED_DEATH_S = 1.0
+RELAYED = b"\xc1"
+"""Begins a frame to or from a relay. MessagePack never uses this byte, so no Raft message begins with it."""
+
+
+class _RelayedMessage(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """An encoded Raft message for another node."""
+
+    target: int
+    route: OnwardRoute
+    frame: bytes
+
+
+class _DeathReport(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """Tells the sender of relayed messages that their target refuses connections."""
+
+    target: int
+
+
+_relay_frames: msgspec.msgpack.Decoder[_RelayedMessage | _DeathReport] = msgspec.msgpack.Decoder(
+    _RelayedMessage | _DeathReport
+)
 
 
 def protocol_frame() -> bytes:
@@ -50,6 +80,9 @@ class RaftLinks:
         self.refused = asyncio.Event()
         """Set whenever a peer refuses this node. The task that waits for it clears it."""
         self.on_death: Callbacks[int] = Callbacks()
+        self.on_death.add(self._report_death)
+        self.find_route: Callable[[int], Route]
+        """Returns the nodes that relay messages to a node."""
         self._network = network
         self._node_id = node_id
         self._rng = rng
@@ -87,14 +120,36 @@ class RaftLinks:
         """Queue a message for its target; drop it if there is no link."""
         link = self._links.get(message.target)
         if link is not None:
-            frame = encode(message, link.protocol)
+            route = self.find_route(message.target)
+            # Only a direct connection tells which versions the target reads.
+            self._post(message.target, route, encode(message, peer_network.PROTOCOLS[0] if route else link.protocol))
+
+    def received(self, peer_id: int, frame: bytes) -> AnyMessage | None:
+        """Handle a frame from a peer, and return its message if it is for this node. Raises the decoder's errors."""
+        self.received_bytes += len(frame)
+        if not frame.startswith(RELAYED):
+            return decode(frame)
+        match _relay_frames.decode(frame.removeprefix(RELAYED)):
+            case _RelayedMessage(target, route, message) if target in self._links and peer_id in self._links:
+                self._links[target].relays_for.add(peer_id)
+                self._post(target, route, message)
+            case _DeathReport(target) if target in self._links and self.find_route(target)[:1] == (peer_id,):
+                self._links[target].note_reported_death()
+        return None
+
+    def _report_death(self, node_id: int) -> None:
+        if link := self._links.get(node_id):
+            for peer_id in sorted(link.relays_for):
+                self._post(peer_id, DIRECT, RELAYED + msgspec.msgpack.encode(_DeathReport(node_id)))
+            link.relays_for.clear()
+
+    def _post(self, target: int, route: Route, frame: bytes) -> None:
+        if route:
+            frame = RELAYED + msgspec.msgpack.encode(_RelayedMessage(target, route[1:], frame))
+        link = self._links.get(route[0] if route else target)
+        if link is not None:
             self.sent_bytes += len(frame)
             link.post(frame)
-
-    def received(self, frame: bytes) -> AnyMessage:
-        """Decode a received message. Raises the decoder's errors for invalid data."""
-        self.received_bytes += len(frame)
-        return decode(frame)
 
     def heard_from(self, node_id: int) -> None:
         """Mark a peer as alive, since it has called this node."""
@@ -142,7 +197,7 @@ class RaftLinks:
 
     @property
     def dead(self) -> frozenset[int]:
-        """Return the peers that the last probe found dead."""
+        """Return the peers that the last probe found dead, or that a relay has just reported dead."""
         return frozenset(node_id for node_id, link in self._links.items() if link.dead)
 
 
@@ -157,8 +212,10 @@ class _Link:
         refused: asyncio.Event,
     ) -> None:
         self.peer = peer
-        self.dead = False
+        self._dead_until_s: float | None = None
         self.open = False
+        self.relays_for: set[int] = set()
+        """The nodes whose messages to the peer this node has relayed."""
         self.protocol = peer_network.PROTOCOLS[0]
         """The version of the messages to send. Each connection begins with the oldest, until the peer names its own."""
         self._verified_s = -1.0
@@ -179,6 +236,11 @@ class _Link:
         self._renewal = asyncio.Event()
 
     @property
+    def dead(self) -> bool:
+        """Whether the peer's process is gone, as far as this node knows."""
+        return self._dead_until_s is not None and asyncio.get_running_loop().time() < self._dead_until_s
+
+    @property
     def broken(self) -> bool:
         """Whether there is no connection, as far as this node knows."""
         doubted = asyncio.get_running_loop().time() - self._doubted_s < DOUBT_S
@@ -193,7 +255,7 @@ class _Link:
             self.task.cancel()
 
     def revive(self) -> None:
-        self.dead = False
+        self._dead_until_s = None
         self._revived.set()
 
     def renew(self) -> None:
@@ -207,7 +269,7 @@ class _Link:
             probe = await self._network.probe(self.peer, PROBE_TIMEOUT_S)
             log.debug("probed", peer=self.peer.node_id, found=probe.value)
             if probe is Probe.ALIVE:
-                self.dead = False
+                self._dead_until_s = None
                 began = loop.time()
                 found_gone = await self._run_stream()
                 if found_gone or loop.time() - began > 1.0:
@@ -256,12 +318,15 @@ class _Link:
                 self._doubted_s = loop.time()
             self._on_change.run()
 
-    def _mark_dead(self) -> None:
+    def note_reported_death(self) -> None:
+        self._mark_dead(asyncio.get_running_loop().time() + REPORTED_DEATH_S)
+
+    def _mark_dead(self, until_s: float = inf) -> None:
         if not self.dead:
             # Nodes that start together may not reach each other at first. That needs no action.
             level, event = (30, "peer is gone") if self._opened_s else (20, "peer has not started yet")
             log.log(level, event, peer=self.peer.node_id, address=self.peer.address)
-        self.dead = True
+        self._dead_until_s = until_s
         self._outbox.clear()
         self._on_death.run(self.peer.node_id)
 

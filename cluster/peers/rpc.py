@@ -10,7 +10,8 @@ changes between attempts calls `call_target_once` from `retry_with_backoff`. `ca
 request to the node itself calls the handler directly.
 
 While the link to a node is broken or slow, a third node relays the requests that clients cause. Without that, a
-transaction would stop if its coordinator could not reach the leader of one of its partitions.
+transaction would stop if its coordinator could not reach the leader of one of its partitions. While a link is
+silent, control requests are relayed, too, through several nodes if necessary (`routes.py`).
 """
 
 import asyncio
@@ -23,6 +24,7 @@ import msgspec
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, TrafficClass
+from ottla.cluster.peers.routes import DIRECT, OnwardRoute, Route
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, MetadataError, Refusal
 
@@ -79,6 +81,21 @@ class _RpcReply(msgspec.Struct, frozen=True, array_like=True):
 _rpc_replies = msgspec.msgpack.Decoder(_RpcReply)
 
 
+def _decode_reply(method: RpcMethod[Any, ReplyT], node_id: int, data: bytes) -> ReplyT:
+    """Return a node's reply. Raises its refusal, and PeerGoneError for invalid data."""
+    try:
+        envelope = _rpc_replies.decode(data)
+        if envelope.refusal is None:
+            return method.replies.decode(envelope.reply)
+    except msgspec.MsgspecError as error:
+        raise PeerGoneError(f"node {node_id} sent an invalid reply: {error}") from error
+    raise envelope.refusal.to_error()
+
+
+def _id_of(node: int | Peer) -> int:
+    return node.node_id if isinstance(node, Peer) else node
+
+
 class RelayRequest(msgspec.Struct, frozen=True, array_like=True):
     """An encoded request for another node. The reply is that node's encoded answer."""
 
@@ -86,9 +103,12 @@ class RelayRequest(msgspec.Struct, frozen=True, array_like=True):
     method: str
     data: bytes
     timeout_s: Annotated[float, msgspec.Meta(le=86_400)]
+    route: OnwardRoute = DIRECT
+    traffic: TrafficClass = TrafficClass.CLIENTS
 
 
 RELAY: RpcMethod[RelayRequest, bytes] = RpcMethod("Relay", RelayRequest, bytes, TrafficClass.CLIENTS)
+"""On each hop, it is sent in the traffic class of the request that it contains."""
 
 
 class PeerRpc:
@@ -100,9 +120,9 @@ class PeerRpc:
         self._addresses = addresses
         self.endpoints: dict[str, RpcEndpoint[Any, Any]] = {}
         """The endpoint of each method, by name."""
-        self.find_relay: Callable[[int], int | None]
-        """Returns the node that relays requests to a node; None if they go directly."""
-        self._relays = self.register(RELAY, self)
+        self.find_route: Callable[[int, TrafficClass], Route]
+        """Returns the nodes that relay a class of requests to a node."""
+        self.register(RELAY, self)
 
     def register(
         self,
@@ -121,18 +141,28 @@ class PeerRpc:
     async def send(self, node: int | Peer, method: RpcMethod[Any, Any], request: object, timeout_s: float) -> bytes:
         """Return another node's reply. Raises PeerGoneError if there is none, for any reason."""
         data = msgspec.msgpack.encode(request)
-        if isinstance(node, Peer) or method.traffic is TrafficClass.CONTROL or (relay := self.find_relay(node)) is None:
-            return await self._send_directly(node, method.name, data, timeout_s, method.traffic)
-        try:
-            return await self._relays.call(relay, RelayRequest(node, method.name, data, timeout_s), timeout_s)
-        except MetadataError as error:
-            raise PeerGoneError(f"node {relay} could not relay a request to node {node}: {error}") from error
+        node_id = _id_of(node)
+        if route := self.find_route(node_id, method.traffic):
+            return await self._send_along(
+                route, RelayRequest(node_id, method.name, data, timeout_s, traffic=method.traffic)
+            )
+        return await self._send_directly(node, method.name, data, timeout_s, method.traffic)
 
     async def handle_rpc(self, request: RelayRequest) -> bytes:
-        """Relay a request. It is never relayed twice. Raises PeerGoneError."""
+        """Relay a request along the route that its sender has chosen. Raises PeerGoneError."""
+        if request.route:
+            return await self._send_along(request.route, request)
         return await self._send_directly(
-            request.node_id, request.method, request.data, request.timeout_s, RELAY.traffic
+            request.node_id, request.method, request.data, request.timeout_s, request.traffic
         )
+
+    async def _send_along(self, route: Route, request: RelayRequest) -> bytes:
+        relay, data = route[0], msgspec.msgpack.encode(msgspec.structs.replace(request, route=route[1:]))
+        answer = await self._send_directly(relay, RELAY.name, data, request.timeout_s, request.traffic)
+        try:
+            return _decode_reply(RELAY, relay, answer)
+        except MetadataError as error:
+            raise PeerGoneError(f"node {relay} could not relay a request to node {request.node_id}: {error}") from error
 
     async def _send_directly(
         self, node: int | Peer, method: str, data: bytes, timeout_s: float, traffic: TrafficClass
@@ -191,14 +221,7 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
         if node == self._rpc.node_id:
             return await self._handler.handle_rpc(request)
         data = await self._rpc.send(node, self._method, request, timeout_s)
-        try:
-            envelope = _rpc_replies.decode(data)
-            if envelope.refusal is None:
-                return self._method.replies.decode(envelope.reply)
-        except msgspec.MsgspecError as error:
-            node_id = node.node_id if isinstance(node, Peer) else node
-            raise PeerGoneError(f"node {node_id} sent an invalid reply: {error}") from error
-        raise envelope.refusal.to_error()
+        return _decode_reply(self._method, _id_of(node), data)
 
     async def call_or_none(self, node_id: int, request: RequestT, timeout_s: float) -> ReplyT | None:
         """Return a node's reply, or None if it is down, refuses, or runs a release that lacks the request."""

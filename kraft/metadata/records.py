@@ -35,7 +35,9 @@ SHARE_GROUPS_LEVEL = 4
 """The first level with share groups."""
 RETRY_LOG_DELETION_LEVEL = 4
 """All leaders refuse appends to a closed or recreated retry log, so retry logs can be deleted with their groups."""
-LATEST_METADATA_LEVEL = 4
+ROUTES_LEVEL = 5
+"""All nodes can relay Raft messages and control requests, also along a route of several nodes."""
+LATEST_METADATA_LEVEL = 5
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)

@@ -8,7 +8,8 @@ from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff, timeout_on_change
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.peers.network import PeerGoneError
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
+from ottla.cluster.peers.routes import Route
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID
@@ -131,10 +132,11 @@ class TransactionService:
     async def _verify(self, request: AddPartitions) -> Verified:
         """Ask the coordinator, which answers once its log is committed. Raises PeerGoneError and its errors."""
 
-        def route() -> tuple[int, int | None, bool]:
+        def route() -> tuple[int, Route, bool]:
             # Without a lease, this node may not learn of another coordinator.
             node_id = self._location.known_coordinator(request.key)
-            return node_id, self._rpc.find_relay(node_id), self._metadata_view.advertised_metadata.stale
+            relays = self._rpc.find_route(node_id, TrafficClass.CLIENTS)
+            return node_id, relays, self._metadata_view.advertised_metadata.stale
 
         async def attempt(left_s: float) -> Verified:
             async with timeout_on_change(route, VERIFY_S):

@@ -9,13 +9,13 @@ import pytest
 from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.peers.network import Peer, PeerGoneError
-from ottla.cluster.peers.rpc import PeerRpc
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import NotControllerError, UnknownTopicError
 from ottla.kraft.metadata.replies import Done
 from ottla.kraft.metadata.requests import AllocateProducerIds
 from ottla.kraft.quorum_controller import ControllerAnswer
 from ottla.lab.loop import simulate
+from tests.cluster.peers.test_rpc import direct_rpc
 
 REQUEST = AllocateProducerIds(node_id=3, broker_epoch=1)
 
@@ -34,9 +34,9 @@ class World:
         driver: Any = SimpleNamespace(node_id=1, node=SimpleNamespace(leader_id=leader, term=1, membership=membership))
         self.raft = driver.node
         links: Any = SimpleNamespace(dead=())
-        self.client = ControllerClient(PeerRpc(1, node, node), ControllerLocator(driver, links), node, node)
+        self.client = ControllerClient(direct_rpc(1, node), ControllerLocator(driver, links), node, node)
         """The client of node 1."""
-        self._other = PeerRpc(2, node, node)
+        self._other = direct_rpc(2, node)
         ControllerClient(self._other, ControllerLocator(driver, links), node, node)
 
     def find(self, node_id: int) -> Peer:

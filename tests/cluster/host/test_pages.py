@@ -20,7 +20,7 @@ class _Node:
     def __init__(self, node_id: int, host: Any) -> None:
         self.health = {"ready": True, "started": True, "reason": ""}
         self.rpc = PeerRpc(node_id, host, host)
-        self.rpc.find_relay = lambda _: None
+        self.rpc.find_route = lambda *_: ()
         metrics = MetricsPage(self, labels(node=node_id))
         own: dict[str, HttpPage] = {"/readyz": self, "/startupz": self, "/metrics": metrics, "/public_metrics": metrics}
         self.pages = host_pages(self.rpc, [1, 102, 103], own)

@@ -12,13 +12,13 @@ from ottla.cluster.membership.admission import JoinQuorum, VoterError
 from ottla.cluster.membership.join_decision import NodeIntroduction
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError
-from ottla.cluster.peers.rpc import PeerRpc
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.raft.membership import ChangeKind, Member, Membership, MembershipChange
 from ottla.kraft.raft.progress import ReplicationState
 from ottla.kraft.raft.ready import Role
 from ottla.kraft.raft.status import FollowerStatus, RaftStatus
 from ottla.lab.loop import simulate
+from tests.cluster.peers.test_rpc import direct_rpc
 from tests.support.clocks import SetClock
 
 MEMBERS = (
@@ -59,7 +59,7 @@ class Node:
         node: Any = self
         driver: Any = SimpleNamespace(node=status)
         locator = ControllerLocator(driver, node)
-        self.handler = QuorumService(self, node, PeerRpc(1, node, node), locator, SetClock())
+        self.handler = QuorumService(self, node, direct_rpc(1, node), locator, SetClock())
 
     def find(self, node_id: int) -> Peer:
         return Peer(node_id, f"node{node_id}:9190")

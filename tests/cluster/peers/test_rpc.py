@@ -8,6 +8,7 @@ import pytest
 
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerRefusedError, TrafficClass
+from ottla.cluster.peers.routes import MAX_RELAYS
 from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
@@ -26,17 +27,18 @@ class Halving:
 
 
 class Wires:
-    """The network between two nodes."""
+    """The network between the nodes."""
 
     def __init__(self) -> None:
         self.nodes: dict[int, PeerRpc] = {}
         self.garbles = self.refuses = False
+        self.hops: list[tuple[int, TrafficClass]] = []
 
     def find(self, node_id: int) -> Peer | None:
         return Peer(node_id, "") if node_id in self.nodes else None
 
     async def call(self, peer: Peer, method: str, request: bytes, _timeout_s: float, traffic: TrafficClass) -> bytes:
-        assert traffic is TrafficClass.CLIENTS
+        self.hops.append((peer.node_id, traffic))
         if self.refuses:
             raise PeerRefusedError("of another cluster")
         return b"\xc1" if self.garbles else await self.nodes[peer.node_id].endpoints[method].serve(request)
@@ -45,7 +47,7 @@ class Wires:
 def direct_rpc(node_id: int, network: Any) -> PeerRpc:
     """Return the RPCs of a node that needs no relay."""
     rpc = PeerRpc(node_id, network, network)
-    rpc.find_relay = lambda _: None
+    rpc.find_route = lambda *_: ()
     return rpc
 
 
@@ -84,6 +86,20 @@ def test_an_unreachable_node_counts_as_gone(wires: Wires, endpoint: RpcEndpoint[
     wires.refuses = True
     with pytest.raises(PeerGoneError, match="another cluster"):
         simulate(endpoint.call(2, 6, 1.0))
+
+
+@pytest.mark.parametrize("traffic", TrafficClass)
+def test_a_relayed_request_keeps_its_traffic_class_and_has_a_hop_limit(wires: Wires, traffic: TrafficClass) -> None:
+    target = MAX_RELAYS + 2
+    for node_id in range(target + 1):
+        wires.nodes[node_id] = direct_rpc(node_id, wires)
+        wires.nodes[node_id].register(RpcMethod(METHOD, int, int, traffic), Halving())
+    sender = wires.nodes[0]
+    sender.find_route = lambda node_id, _: tuple(range(1, node_id))
+    assert simulate(sender.endpoints[METHOD].call(target - 1, 6, 1.0)) == 3
+    assert wires.hops == [(node_id, traffic) for node_id in range(1, target)]
+    with pytest.raises(PeerGoneError, match="node 1 could not relay"):
+        simulate(sender.endpoints[METHOD].call(target, 6, 1.0))
 
 
 def test_an_invalid_request_is_refused(endpoint: RpcEndpoint[int, int]) -> None:

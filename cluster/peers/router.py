@@ -1,0 +1,65 @@
+"""Exchanges routes with the peers, in pings and their answers. `routes.py` decides."""
+
+from collections.abc import Collection
+from typing import Annotated
+
+import msgspec
+
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork
+from ottla.cluster.peers.raft_links import PING, RaftLinks
+from ottla.cluster.peers.routes import MAX_WANTED, OnwardRoute, Route, Routes
+from ottla.common.clock import Clock
+from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.records import ROUTES_LEVEL
+from ottla.kraft.metadata_cache import Metadata
+
+_wanted = msgspec.msgpack.Decoder(Annotated[list[int], msgspec.Meta(max_length=MAX_WANTED)])
+_offers = msgspec.msgpack.Decoder(Annotated[dict[int, OnwardRoute], msgspec.Meta(max_length=MAX_WANTED)])
+
+
+class Router:
+    """Keeps this node's routes up to date. `HealthMonitor` schedules the pings."""
+
+    def __init__(self, node_id: int, network: PeerNetwork, links: RaftLinks, metadata: Metadata, clock: Clock) -> None:
+        self._network = network
+        self._links = links
+        self._metadata = metadata
+        self._now_ms = clock.now_ms
+        self._routes = Routes(node_id)
+
+    def find_route(self, node_id: int) -> Route:
+        """Return the nodes that relay messages to a node; none unless the link to it is silent."""
+        return self._routes.find(node_id, self._now_ms())
+
+    def set_peers(self, peer_ids: Collection[int]) -> None:
+        """Set the peers that get pings."""
+        self._routes.set_peers(peer_ids, self._now_ms())
+
+    def peer_unreachable(self, node_id: int) -> None:
+        """End the routes to and through a node whose process is gone."""
+        self._routes.note_refusal(node_id, self._now_ms())
+
+    async def ping(self, peer: Peer, timeout_s: float) -> None:
+        """Ping a peer over the direct link, and learn its routes. Raises PeerGoneError, PeerRefusedError."""
+        wanted = self._routes.wanted(self._now_ms())
+        answer = await self._network.call(peer, PING, msgspec.msgpack.encode(wanted) if wanted else b"", timeout_s)
+        try:
+            offers = _offers.decode(answer) if answer else {}
+        except msgspec.MsgspecError as error:
+            raise PeerGoneError(f"{peer} sent invalid routes: {error}") from error
+        # When a link heals, pings may pass before Raft's stream is open again. Its messages need the route until then.
+        if peer.node_id not in self._links.broken:
+            self._routes.note_answer(peer.node_id, offers, self._now_ms())
+
+    def answer_ping(self, request: bytes) -> bytes:
+        """Return the routes that a ping asks for. Raises InvalidRequestError.
+
+        Only the node that offers a route checks the metadata level: a restarted node may need a route to learn it.
+        """
+        if not request or self._metadata.image.metadata_level < ROUTES_LEVEL:
+            return b""
+        try:
+            wanted = _wanted.decode(request)
+        except msgspec.MsgspecError as error:
+            raise InvalidRequestError(f"this is not a {PING} request ({error})") from error
+        return msgspec.msgpack.encode(self._routes.offers(wanted, self._now_ms()))
