@@ -95,7 +95,10 @@ def test_a_restore_has_the_cause_of_every_effect(seed: int) -> None:
     [
         "damaged-outage",
         "wrong-mtu",
-        *(pytest.param(name, marks=pytest.mark.level("nightly")) for name in ("repair", "slow-disk")),
+        *(
+            pytest.param(name, marks=pytest.mark.level("nightly"))
+            for name in ("partial-partition", "repair", "slow-disk")
+        ),
     ],
 )
 def test_one_damaged_or_sick_node_does_not_matter(name: str) -> None:
