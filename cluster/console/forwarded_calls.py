@@ -11,7 +11,7 @@ import grpc
 import msgspec
 
 from ottla.cluster.listeners.grpc.caller import Context, set_caller
-from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import register_services
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
 from ottla.cluster.security.caller import CALLER_KEY, Caller

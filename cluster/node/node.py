@@ -13,19 +13,19 @@ from ottla.cluster.console.lab.lab_network import LabNetwork
 from ottla.cluster.console.lab.own_faults import LabProcess
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
-from ottla.cluster.listeners.grpc.admin import BackupServices, GrpcAdmin, TransactionServices
-from ottla.cluster.listeners.grpc.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.fetch import GrpcFetch
-from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.listeners.grpc.guards.call_guard import guarded
-from ottla.cluster.listeners.grpc.log import GrpcLog
-from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
-from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.produce import GrpcProduce
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
-from ottla.cluster.listeners.grpc.pull import GrpcPull
-from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.handlers.admin.service import BackupServices, GrpcAdmin, TransactionServices
+from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
+from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
+from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
+from ottla.cluster.listeners.grpc.handlers.log.produce import GrpcProduce
+from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
+from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
+from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
+from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory, choose_server
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher

@@ -8,9 +8,9 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.method_handlers import find_handler
-from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import register_services
+from ottla.cluster.listeners.grpc.transport.method_handlers import find_handler
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.node import grpc_services
 from ottla.cluster.services.log_dirs import LogDirService

@@ -12,7 +12,7 @@ from ottla.client.channels import CHANNELS
 from ottla.client.errors import BrokerError, DeliveryTimeoutError, UnknownOutcomeError
 from ottla.client.producer import Producer
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced
 from ottla.errors import OttlaError
 from ottla.lab.loop import simulate

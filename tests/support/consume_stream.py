@@ -3,7 +3,7 @@
 import asyncio
 from typing import Any
 
-from ottla.cluster.listeners.grpc.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.node.broker import Broker
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.callers import ANYBODY

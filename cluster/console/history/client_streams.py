@@ -6,8 +6,8 @@ from collections.abc import Awaitable
 from typing import Any
 
 from ottla.cluster.console.history.call_errors import count_call_errors
-from ottla.cluster.listeners.grpc.bounds import STREAMS
 from ottla.cluster.listeners.grpc.caller import Context, caller_of
+from ottla.cluster.listeners.grpc.limits.bounds import STREAMS
 from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode
 

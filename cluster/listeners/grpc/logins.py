@@ -15,7 +15,7 @@ from grpc_health.v1 import health, health_pb2
 from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call
 from ottla.cluster.listeners.grpc.caller import Context, caller_of, set_caller
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.method_handlers import function_of, run_handler
+from ottla.cluster.listeners.grpc.transport.method_handlers import function_of, run_handler
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError

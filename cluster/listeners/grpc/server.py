@@ -9,17 +9,17 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from ottla.cluster.counters import GrpcQueueCounters
-from ottla.cluster.listeners.grpc.admin import GrpcAdmin
-from ottla.cluster.listeners.grpc.admission import MAX_WINDOW_BYTES, Admission, QueueLimits
-from ottla.cluster.listeners.grpc.bounds import bounded
-from ottla.cluster.listeners.grpc.burst_check import can_serve_bursts
-from ottla.cluster.listeners.grpc.burst_server import BurstServer
-from ottla.cluster.listeners.grpc.groups import GrpcGroups
-from ottla.cluster.listeners.grpc.log import GrpcLog
+from ottla.cluster.listeners.grpc.handlers.admin.service import GrpcAdmin
+from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
+from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
+from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
+from ottla.cluster.listeners.grpc.limits.admission import MAX_WINDOW_BYTES, Admission, QueueLimits
+from ottla.cluster.listeners.grpc.limits.bounds import bounded
+from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.limits.request_reader import ValidatingServer
 from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AuthenticatingServer
-from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
-from ottla.cluster.listeners.grpc.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.request_reader import ValidatingServer
+from ottla.cluster.listeners.grpc.transport.burst_check import can_serve_bursts
+from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.grpc_relay import UNRESPONSIVE_CLIENT_MS, GrpcRelay
 from ottla.cluster.peers.ports import bind_grpc

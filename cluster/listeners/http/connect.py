@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import grpc
 from google.protobuf.message import Message
 
-from ottla.cluster.listeners.grpc.bounds import check_entries, check_nested_limits
-from ottla.cluster.listeners.grpc.item_limits import Body
-from ottla.cluster.listeners.grpc.open_calls import OpenCalls
+from ottla.cluster.listeners.grpc.limits.bounds import check_entries, check_nested_limits
+from ottla.cluster.listeners.grpc.limits.item_limits import Body
+from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
 from ottla.cluster.listeners.http.connect_errors import failure, refused
 from ottla.cluster.listeners.http.errors import BusyError, DeadlineExceededError
 from ottla.cluster.listeners.http.message_formats import FORMS, MessageFormat, unzipped

@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 
 import h11
 
-from ottla.cluster.listeners.grpc.item_limits import TooManyItemsError
+from ottla.cluster.listeners.grpc.limits.item_limits import TooManyItemsError
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter

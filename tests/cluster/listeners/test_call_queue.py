@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.listeners.grpc.admission import QueueLimits
-from ottla.cluster.listeners.grpc.call_queue import (
+from ottla.cluster.listeners.grpc.limits.admission import QueueLimits
+from ottla.cluster.listeners.grpc.limits.call_queue import (
     MAX_RESERVED_BYTES,
     READING_S,
     RUNNING_S,

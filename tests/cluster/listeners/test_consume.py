@@ -10,7 +10,11 @@ import pytest
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
-from ottla.cluster.listeners.grpc.consume import MAX_KEEPALIVES_PER_STEP, READ_ONLY_JOIN_S, GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
+    MAX_KEEPALIVES_PER_STEP,
+    READ_ONLY_JOIN_S,
+    GrpcConsume,
+)
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.lab.loop import simulate

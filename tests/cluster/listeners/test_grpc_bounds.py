@@ -8,9 +8,9 @@ import grpc
 import grpc.aio
 import pytest
 
-from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX, bounded
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX, bounded
+from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import admin_pb2, groups_pb2
 from ottla.v1 import log_pb2 as pb

@@ -13,9 +13,9 @@ from google.rpc.error_details_pb2 import RetryInfo
 from google.rpc.status_pb2 import Status
 
 from ottla.cluster.counters import GrpcQueueCounters
-from ottla.cluster.listeners.grpc import call_queue
-from ottla.cluster.listeners.grpc.admission import LONG_POLLS, UNQUEUED, WITH_RECORDS
 from ottla.cluster.listeners.grpc.caller import set_caller
+from ottla.cluster.listeners.grpc.limits import call_queue
+from ottla.cluster.listeners.grpc.limits.admission import LONG_POLLS, UNQUEUED, WITH_RECORDS
 from ottla.cluster.listeners.grpc.server import burst_server
 from ottla.cluster.security.caller import Caller
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2

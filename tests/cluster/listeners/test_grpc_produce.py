@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.produce import MAX_RECORDS_PER_STEP, GrpcProduce
+from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
+from ottla.cluster.listeners.grpc.handlers.log.produce import MAX_RECORDS_PER_STEP, GrpcProduce
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.produce import MAX_PARTITIONS_PER_STEP, ProduceService
 from ottla.common.cpu_threads import CPU_THREADS

@@ -10,8 +10,8 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.listeners.grpc import item_limits
-from ottla.cluster.listeners.grpc.item_limits import TooManyItemsError, check_json, check_proto
+from ottla.cluster.listeners.grpc.limits import item_limits
+from ottla.cluster.listeners.grpc.limits.item_limits import TooManyItemsError, check_json, check_proto
 from ottla.cluster.listeners.http.message_formats import FORMS
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError

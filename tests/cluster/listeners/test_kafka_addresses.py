@@ -3,7 +3,7 @@
 from uuid import UUID
 
 from ottla.client.kafka.listeners import matching_grpc_listener
-from ottla.cluster.listeners.grpc.metadata import kafka_address
+from ottla.cluster.listeners.grpc.handlers.metadata import kafka_address
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint, node_endpoints
 from ottla.kraft.metadata.records import BrokerEndpoint, RegisterBroker
 from tests.support.metadata_images import image_of

@@ -7,8 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.listeners.grpc import plain_records
-from ottla.cluster.listeners.grpc.plain_records import PlainRecords, RecordExceedsFetchLimitError, ResponseBudget
+from ottla.cluster.listeners.grpc.handlers import plain_records
+from ottla.cluster.listeners.grpc.handlers.plain_records import (
+    PlainRecords,
+    RecordExceedsFetchLimitError,
+    ResponseBudget,
+)
 from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.records import compression
 from ottla.records.batch import BatchHeader, parse_header, seal

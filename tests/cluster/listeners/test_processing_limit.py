@@ -5,7 +5,11 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.listeners.grpc.processing_limit import STEPS_MIN, ProcessingLimit, ProcessingTimeoutError
+from ottla.cluster.listeners.grpc.handlers.messaging.processing_limit import (
+    STEPS_MIN,
+    ProcessingLimit,
+    ProcessingTimeoutError,
+)
 
 
 class ManualTimers:

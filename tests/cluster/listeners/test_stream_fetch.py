@@ -12,9 +12,9 @@ import pytest
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
-from ottla.cluster.listeners.grpc.fetch import GrpcFetch
-from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.stream_fetch import KEEPALIVE_S, LINGER_S, Context, serve
+from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
+from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
+from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import KEEPALIVE_S, LINGER_S, Context, serve
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.send_budget import SendBudget

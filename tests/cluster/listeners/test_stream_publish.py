@@ -8,8 +8,8 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc import stream_publish
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.messaging.publishing.rounds import Outcome
 from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2

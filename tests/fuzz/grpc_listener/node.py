@@ -6,12 +6,12 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import patch
 
-from ottla.cluster.listeners.grpc.admin import GrpcAdmin
-from ottla.cluster.listeners.grpc.bounds import bounded
-from ottla.cluster.listeners.grpc.groups import GrpcGroups
-from ottla.cluster.listeners.grpc.log import GrpcLog
-from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
-from ottla.cluster.listeners.grpc.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.handlers.admin.service import GrpcAdmin
+from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
+from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
+from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
+from ottla.cluster.listeners.grpc.limits.bounds import bounded
+from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import GrpcListener
 from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load

@@ -12,7 +12,7 @@ import grpc
 import pytest
 
 from ottla.client.records import ConsumerRecord
-from ottla.cluster.listeners.grpc import publish as grpc_publish
+from ottla.cluster.listeners.grpc.handlers.messaging import publish as grpc_publish
 from ottla.cluster.peers.network import FRAME_BYTES_MAX
 from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key

@@ -7,7 +7,7 @@ from typing import Any
 import grpc
 import pytest
 
-from ottla.cluster.listeners.grpc.pull import WAIT_MS_MAX, WAITING_MAX
+from ottla.cluster.listeners.grpc.handlers.messaging.pull import WAIT_MS_MAX, WAITING_MAX
 from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
 from ottla.v1 import log_pb2

@@ -13,7 +13,11 @@ from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.groups.consumer.reconciliation import AssignedPartition
 from ottla.cluster.groups.errors import FencedInstanceIdError, FencedMemberEpochError, UnknownMemberIdError
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.listeners.grpc.consumer_groups import heartbeat_request, heartbeat_response, own_times
+from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
+    heartbeat_request,
+    heartbeat_response,
+    own_times,
+)
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.v1 import groups_pb2 as pb

@@ -16,8 +16,8 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.lab.sim_cluster import SimCluster

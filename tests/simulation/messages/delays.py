@@ -11,7 +11,7 @@ from typing import NamedTuple
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import OttlaError

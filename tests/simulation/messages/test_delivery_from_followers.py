@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.replication import leader_session
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2

@@ -11,8 +11,8 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.guards.throttling import ThrottledContext
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.lab.sim_cluster import SimCluster
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.listeners.grpc.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.messaging.consumers import consumer_registry
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.faults import CutLinks, both_ways

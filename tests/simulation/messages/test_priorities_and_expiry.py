@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.pull import GrpcPull
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb

@@ -7,7 +7,7 @@ import pytest
 
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.publishing import rounds
 from ottla.cluster.security.caller import THIS_BROKER

@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from ottla.cluster.counters import RequestDurations, TrafficCounters
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.pull import GrpcPull
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.messaging.consumers import offset_committer
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.peers.raft_links import RaftLinks

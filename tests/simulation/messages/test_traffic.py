@@ -3,8 +3,8 @@
 import pytest
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.pull import GrpcPull
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2

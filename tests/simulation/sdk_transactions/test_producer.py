@@ -8,7 +8,7 @@ import pytest
 
 from ottla import BrokerError, ClientError, Producer, ProducerFencedError, TransactionAbortedError, UnknownCommitError
 from ottla.client.coordinator_link import CoordinatorLink
-from ottla.cluster.listeners.grpc.groups import GrpcGroups
+from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.lab.sim_channels import CLIENT

@@ -8,7 +8,7 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
+from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
 from ottla.cluster.transactions import coordinator

@@ -3,11 +3,11 @@
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar, cast
 
-from ottla.cluster.listeners.grpc.bounds import STREAMS
 from ottla.cluster.listeners.grpc.caller import Context, caller_of
 from ottla.cluster.listeners.grpc.errors import or_abort
 from ottla.cluster.listeners.grpc.guards.items import GUARDS, CallHandler, GrpcGuard, whole_cluster
 from ottla.cluster.listeners.grpc.guards.throttling import DELAY_MAX_S, CallThrottle, ThrottledContext
+from ottla.cluster.listeners.grpc.limits.bounds import STREAMS
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import RequestAccess
 from ottla.cluster.security.authorization.requirements import CLUSTER, REQUIRED

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from ottla.cluster.groups.errors import FencedInstanceIdError, InvalidSessionTimeoutError, UnreleasedInstanceIdError
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.settings import ConsumerTimes, MemberClient
-from ottla.cluster.listeners.grpc.consumer_groups import own_times
+from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import own_times
 from ottla.v1 import groups_pb2 as pb
 from tests.cluster.groups.consumer.harness import CALLER, G, Harness, all_of
 

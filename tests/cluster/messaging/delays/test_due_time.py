@@ -3,7 +3,7 @@
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from ottla.cluster.listeners.grpc.publish import due_of
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import due_of
 from ottla.cluster.messaging.delays.due_time import MAX_DELAY_MS, DueTime
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb

@@ -20,7 +20,7 @@ from grpc.experimental.session_cache import ssl_session_cache_lru
 
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.cluster.listeners.grpc.caller import caller_of
-from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
+from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers import grpc_relay

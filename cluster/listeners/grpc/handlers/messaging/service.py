@@ -6,14 +6,14 @@ from typing import Any
 import grpc.aio
 
 from ottla.cluster.failover.broker_lease import BrokerLease
-from ottla.cluster.listeners.grpc import stream_publish
 from ottla.cluster.listeners.grpc.caller import caller_of
-from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.errors import abort, or_abort
-from ottla.cluster.listeners.grpc.open_calls import OpenCalls
-from ottla.cluster.listeners.grpc.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
-from ottla.cluster.listeners.grpc.pull import GrpcPull
+from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
+from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
+from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.services.send_budget import SendBudget, UnreadResponsesError

@@ -6,8 +6,8 @@ from ottla.cluster.groups.kind import SHARE
 from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.share.state import ASSIGNOR, ShareGroupState, ShareMember
 from ottla.cluster.listeners.assignments import encoded_assignment
-from ottla.cluster.listeners.grpc.consumer_groups import UNKNOWN
 from ottla.cluster.listeners.grpc.errors import to_proto
+from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import UNKNOWN
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.shares.groups import ShareGroupService
 from ottla.cluster.services.shares.messages import SharePartitionOffsets

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.listeners.grpc import plain_records
+from ottla.cluster.listeners.grpc.handlers import plain_records
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.v1 import messaging_pb2 as pb
 

@@ -6,7 +6,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from ottla.cluster.listeners.grpc.burst_server import BurstServer
+from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
 from ottla.common.http_proxy import NO_GRPC_PROXY
 from ottla.common.node_log import get_logger
 

@@ -8,8 +8,7 @@ from time import perf_counter_ns
 from uuid import uuid4
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX
-from ottla.cluster.listeners.grpc.publish import (
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import (
     PartitionPublish,
     PublishPacker,
     check_publish,
@@ -18,6 +17,7 @@ from ottla.cluster.listeners.grpc.publish import (
     max_wait_of,
     publish_response,
 )
+from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService, AtomicRequest
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import PartitionBatches

@@ -15,20 +15,20 @@ from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.views import ConsumerGroupView
 from ottla.cluster.listeners.grpc.caller import caller_of
-from ottla.cluster.listeners.grpc.consumer_groups import (
+from ottla.cluster.listeners.grpc.errors import of_code, or_abort, to_proto
+from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
     described_consumer,
     heartbeat_request,
     heartbeat_response,
     own_times,
 )
-from ottla.cluster.listeners.grpc.errors import of_code, or_abort, to_proto
-from ottla.cluster.listeners.grpc.metadata import broker_address
-from ottla.cluster.listeners.grpc.share_groups import (
+from ottla.cluster.listeners.grpc.handlers.groups.share_groups import (
     delete_start_offsets,
     described_share_group,
     fetch_start_offsets,
     reset_start_offsets,
 )
+from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService, TransactionalCommit, check_stable

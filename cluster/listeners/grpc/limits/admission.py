@@ -13,10 +13,10 @@ from grpc_status.rpc_status import to_status
 
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
-from ottla.cluster.listeners.grpc.bounds import STREAMS
-from ottla.cluster.listeners.grpc.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
 from ottla.cluster.listeners.grpc.caller import Context, client_of
 from ottla.cluster.listeners.grpc.errors import status_of
+from ottla.cluster.listeners.grpc.limits.bounds import STREAMS
+from ottla.cluster.listeners.grpc.limits.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
 from ottla.errors import PUSHBACK_KEY, ErrorCode, OttlaError
 
 UNQUEUED = frozenset((*STREAMS, "WatchMember", "ServerReflectionInfo", "Watch", "Check"))

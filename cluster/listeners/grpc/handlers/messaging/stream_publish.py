@@ -8,8 +8,8 @@ from typing import NamedTuple
 import grpc.aio
 
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.publish import GrpcPublish, PartitionPublish
-from ottla.cluster.listeners.grpc.request_memory import StreamMemory
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish, PartitionPublish
+from ottla.cluster.listeners.grpc.limits.request_memory import StreamMemory
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import Caller
 from ottla.errors import OttlaError

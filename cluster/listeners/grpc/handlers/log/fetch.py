@@ -3,9 +3,9 @@
 import msgspec
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.plain_records import PlainRecords, ResponseBudget
-from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
+from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
+from ottla.cluster.listeners.grpc.handlers.plain_records import PlainRecords, ResponseBudget
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService, Isolation
 from ottla.cluster.services.send_budget import Reservation, SendBudget

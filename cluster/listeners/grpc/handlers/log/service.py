@@ -5,12 +5,12 @@ from typing import Any
 import grpc.aio
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cluster.listeners.grpc import stream_fetch as grpc_stream_fetch
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.errors import abort, or_abort
-from ottla.cluster.listeners.grpc.fetch import GrpcFetch, isolation_of
-from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.produce import GrpcProduce
+from ottla.cluster.listeners.grpc.handlers.log import stream_fetch as grpc_stream_fetch
+from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch, isolation_of
+from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
+from ottla.cluster.listeners.grpc.handlers.log.produce import GrpcProduce
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import ProducerIdManager

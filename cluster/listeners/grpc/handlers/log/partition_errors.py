@@ -2,7 +2,7 @@
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.listeners.grpc.errors import to_proto
-from ottla.cluster.listeners.grpc.metadata import broker_address
+from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.v1 import common_pb2 as pb

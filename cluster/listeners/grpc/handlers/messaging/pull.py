@@ -4,8 +4,8 @@ from itertools import accumulate
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.grpc.received import count_delivered, put
-from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
+from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
+from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_delay, check_group, check_topics
 from ottla.cluster.messaging.consumers.consumer_options import checked_priorities
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.pull_service import Acknowledge, NegativeAck, PullService, Receive, ReturnRecords

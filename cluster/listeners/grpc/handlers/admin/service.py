@@ -10,11 +10,11 @@ import grpc.aio
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.listeners.grpc import access, configs
-from ottla.cluster.listeners.grpc import metadata as grpc_metadata
-from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
+from ottla.cluster.listeners.grpc.handlers import metadata as grpc_metadata
+from ottla.cluster.listeners.grpc.handlers.admin import access, configs
+from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply

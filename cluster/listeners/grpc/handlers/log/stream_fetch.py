@@ -5,9 +5,8 @@ from collections.abc import Awaitable, Callable
 
 import grpc.aio
 
-from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.fetch import (
+from ottla.cluster.listeners.grpc.handlers.log.fetch import (
     DEFAULT_MESSAGE_BYTES,
     DEFAULT_PARTITION_BYTES,
     FetchResponseState,
@@ -17,7 +16,8 @@ from ottla.cluster.listeners.grpc.fetch import (
     fetch_from,
     isolation_of,
 )
-from ottla.cluster.listeners.grpc.plain_records import RecordExceedsFetchLimitError
+from ottla.cluster.listeners.grpc.handlers.plain_records import RecordExceedsFetchLimitError
+from ottla.cluster.listeners.grpc.limits.bounds import check_entries
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FROM_LEADER, FetchClient
 from ottla.cluster.services.subscriptions import FetchSubscriptions

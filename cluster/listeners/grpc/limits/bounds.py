@@ -9,8 +9,8 @@ from google.protobuf.message import Message
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.request_reader import UnreadRequest, ValidatingContext
+from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.limits.request_reader import UnreadRequest, ValidatingContext
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2, messaging_pb2

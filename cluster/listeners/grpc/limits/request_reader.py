@@ -11,7 +11,7 @@ import grpc.aio
 from google.protobuf.message import DecodeError, Message
 
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.item_limits import check_proto
+from ottla.cluster.listeners.grpc.limits.item_limits import check_proto
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 

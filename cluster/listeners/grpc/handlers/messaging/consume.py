@@ -9,18 +9,18 @@ import grpc.aio
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.guards.throttling import is_throttled
-from ottla.cluster.listeners.grpc.processing_limit import (
+from ottla.cluster.listeners.grpc.handlers.messaging.processing_limit import (
     MAX_PROCESSING_MS_MAX,
     MAX_PROCESSING_MS_MIN,
     ProcessingLimit,
     ProcessingTimeoutError,
 )
-from ottla.cluster.listeners.grpc.received import count_delivered, put
-from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
-from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
+from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
+from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_delay, check_group, check_topics
+from ottla.cluster.listeners.grpc.limits.bounds import check_entries
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights

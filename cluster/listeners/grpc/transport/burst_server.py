@@ -28,10 +28,15 @@ import grpc.aio
 from google.protobuf.message import DecodeError
 from grpc._cython import cygrpc  # type: ignore[attr-defined]  # noqa: TID251
 
-from ottla.cluster.listeners.grpc.admission import Ticket
 from ottla.cluster.listeners.grpc.caller import Context
-from ottla.cluster.listeners.grpc.method_handlers import HandlerFunction, find_handler, function_of, run_handler
-from ottla.cluster.listeners.grpc.open_calls import CLOSE_TIMEOUT_S, STOPPING
+from ottla.cluster.listeners.grpc.limits.admission import Ticket
+from ottla.cluster.listeners.grpc.transport.method_handlers import (
+    HandlerFunction,
+    find_handler,
+    function_of,
+    run_handler,
+)
+from ottla.cluster.listeners.grpc.transport.open_calls import CLOSE_TIMEOUT_S, STOPPING
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.common.clock import real_time
 from ottla.common.concurrency import wait_for_futures

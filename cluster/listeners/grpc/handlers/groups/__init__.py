@@ -1,0 +1,1 @@
+"""The handlers of GroupService. Start with `service.py`."""

@@ -1,0 +1,1 @@
+"""The handlers of LogService. Start with `service.py`."""

@@ -1,0 +1,1 @@
+"""The handlers of MessagingService. Start with `service.py`."""

@@ -1,0 +1,1 @@
+"""Limits the time and memory that calls take from a node. Start with `admission.py`."""

@@ -1,0 +1,1 @@
+"""The gRPC server, which knows nothing about the methods that it serves. Start with `burst_server.py`."""
