@@ -4,44 +4,32 @@ This is like Kafka's Envelope request (KIP-590): the caller proves that it is a 
 guards, quotas and audit entries apply to that user.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, cast
 
-import grpc
 import msgspec
 
-from ottla.cluster.listeners.grpc.caller import Context, set_caller
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.server import register_services
+from ottla.cluster.listeners.grpc.caller import Context
+from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
+from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.caller import CALLER_KEY, Caller
-
-Handler = Callable[[Any, Context], Awaitable[Any]]
-
-
-def serve_forwarded_calls(network: GrpcPeerNetwork, memory: RequestMemory, *services: object) -> None:
-    """Add the guarded services, in the order of `register_services`, to a peer listener that has not started yet."""
-    checked: list[Any] = [_ForwardedService(service, network) for service in services]
-    register_services(network, memory, *checked)
+from ottla.kraft.metadata.errors import InvalidRequestError
 
 
-class _ForwardedService:
-    def __init__(self, service: object, network: GrpcPeerNetwork) -> None:
-        self._service = service
+class ForwardedLogins(Logins):
+    """Takes the client of a call from the node that has identified it."""
+
+    def __init__(self, network: GrpcPeerNetwork) -> None:
         self._network = network
 
-    def __getattr__(self, name: str) -> Handler:
-        method: Handler = getattr(self._service, name)
-
-        async def call(request: object, context: Context) -> object:
-            await self._network.check_caller(context, name)
-            caller = _named_caller(cast("Any", context.invocation_metadata()) or ())
-            if caller is None:
-                await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"a forwarded call needs a user in {CALLER_KEY}")
-            set_caller(caller)
-            return await method(request, context)
-
-        return call
+    async def log_in_call(self, method: str, context: Context) -> tuple[Caller, Login]:
+        """Return the user that the call names. Ends the call unless it comes from a node of this cluster."""
+        await self._network.check_caller(context, method)
+        caller = _named_caller(cast("Any", context.invocation_metadata()) or ())
+        if caller is None:
+            raise InvalidRequestError(f"a forwarded call needs a user in {CALLER_KEY}")
+        return caller, Login(caller.principal)
 
 
 def _named_caller(metadata: Sequence[tuple[str, bytes]]) -> Caller | None:

@@ -8,7 +8,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
-from ottla.cluster.listeners.http.guards import guarded_calls, guarded_pages
+from ottla.cluster.listeners.http.guards import guarded_pages
 from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage, StartupPage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.logins import HttpLogins
@@ -28,11 +28,8 @@ from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.node_log import get_logger
 from ottla.common.prometheus import labels
 from ottla.storage.disk import Disk
-from ottla.v1 import messaging_pb2 as pb
 
 log = get_logger("http")
-
-MESSAGING = f"/{pb.DESCRIPTOR.services_by_name['MessagingService'].full_name}"
 
 
 class HttpEndpoints:
@@ -104,12 +101,12 @@ class HttpEndpoints:
         atomic = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, self.counters.requests)
         pull = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, self.counters.traffic)
         calls = {
-            f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.publish),
-            f"{MESSAGING}/PublishAtomic": UnaryCall(pb.PublishAtomicRequest, atomic.publish),
-            f"{MESSAGING}/Pull": UnaryCall(pb.PullRequest, pull.pull, pull.undelivered),
-            f"{MESSAGING}/Acknowledge": UnaryCall(pb.AcknowledgeRequest, pull.acknowledge),
+            "Publish": UnaryCall(publish.publish),
+            "PublishAtomic": UnaryCall(atomic.publish),
+            "Pull": UnaryCall(pull.pull, pull.undelivered),
+            "Acknowledge": UnaryCall(pull.acknowledge),
         }
-        self._calls.serve_calls(guarded_calls(calls, broker.authorizer, broker.quotas))
+        self._calls.serve_calls(calls, broker.authorizer, broker.quotas)
 
     async def end_http_calls(self) -> None:
         """End all calls, so that their clients move to other nodes. Pages are still served."""

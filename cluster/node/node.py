@@ -8,12 +8,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from ottla.cluster.console.forwarded_calls import serve_forwarded_calls
+from ottla.cluster.console.forwarded_calls import ForwardedLogins
+from ottla.cluster.console.history.call_metrics import ConsoleCallMetrics
 from ottla.cluster.console.lab.lab_network import LabNetwork
 from ottla.cluster.console.lab.own_faults import LabProcess
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
-from ottla.cluster.listeners.grpc.guards.call_guard import guarded
+from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.handlers.admin.service import BackupServices, GrpcAdmin, TransactionServices
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
@@ -26,7 +27,8 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcP
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory, choose_server
+from ottla.cluster.listeners.grpc.registration import rpc_handlers
+from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, ServerFactory, choose_server
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
@@ -158,9 +160,7 @@ class Node:
         node_listeners, memory = NodeListeners([], [], http.listeners), memory_share(self._config)
         for name, endpoint in listeners(self._config).items():
             if endpoint.is_grpc:
-                node_listeners.grpc.append(
-                    GrpcListener(endpoint, new_server, self.security.listeners[name], self._request_memory)
-                )
+                node_listeners.grpc.append(GrpcListener(endpoint, new_server, self.security.listeners[name]))
             elif endpoint.is_kafka:
                 limits = KafkaLimits.of(self._config.for_listener(name), memory)
                 node_listeners.kafka.append(
@@ -191,7 +191,8 @@ class Node:
                 http.console.events = NodeEvents(broker, self._process, self._access.audit if self._access else None)
                 memory = self._request_memory
                 for_consoles = grpc_services(broker, PEER, http.counters.requests, services.log_dir, memory)
-                serve_forwarded_calls(network.grpc, memory, *for_consoles)
+                steps, logins = Dispatcher(broker.authorizer, broker.quotas, memory), ForwardedLogins(network.grpc)
+                network.grpc.add_generic_rpc_handlers(rpc_handlers(for_consoles, steps, logins))
             await self._run_broker(broker, node_listeners, services, http, network)
         finally:
             await run_uncancelled(self._end_calls(node_listeners, http))
@@ -242,6 +243,7 @@ class Node:
         network: NodeNetwork,
     ) -> None:
         lifecycle, counters, streams = Lifecycle(broker), http.counters, http.console.client_streams
+        metrics = ConsoleCallMetrics(streams, counters.traffic.errors) if self._config.console_enable else None
         topics = InitialTopics(broker, self._config.translation.topics if self._config.translation else ())
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(lifecycle.run_broker())
@@ -249,8 +251,7 @@ class Node:
                 grpc = grpc_services(
                     broker, listener.endpoint.name, counters.requests, services.log_dir, self._request_memory
                 )
-                name, errors = listener.endpoint.name, counters.traffic.errors
-                await listener.start(*(streams.observe_service(service, name, errors) for service in grpc))
+                await listener.start(grpc, Dispatcher(broker.authorizer, broker.quotas, self._request_memory, metrics))
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
             background = [
                 tasks.create_task(self._announce(broker, node_listeners, counters.loop_delays)),
@@ -347,11 +348,10 @@ class Node:
 
 def grpc_services(
     broker: Broker, listener: str, requests: RequestDurations, log_dir: LogDirService, memory: RequestMemory
-) -> tuple[GrpcLog, GrpcAdmin, GrpcGroups, GrpcMessaging]:
-    """Create the gRPC services of a broker for one listener, behind their guards."""
+) -> GrpcServices:
+    """Create the gRPC services of a broker for one listener."""
     errors, unsent = PartitionErrors(broker.metadata, listener), SendBudget.of(broker.config.for_listener(listener))
     log_service = GrpcLog(
-        listener,
         GrpcProduce(broker.produce, broker.transactions.service, errors, broker.clock, requests, memory),
         GrpcFetch(broker.fetch, errors, unsent, memory_share(broker.config)),
         broker.offsets,
@@ -384,7 +384,6 @@ def grpc_services(
         broker.advertised_metadata,
     )
     messaging = GrpcMessaging(
-        listener,
         GrpcPublish(broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease),
         GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests),
         GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
@@ -399,8 +398,7 @@ def grpc_services(
         broker.lease,
         unsent,
     )
-    guards = listener, broker.authorizer, broker.quotas
-    return guarded(log_service, *guards), guarded(admin, *guards), guarded(groups, *guards), guarded(messaging, *guards)
+    return GrpcServices(log_service, admin, groups, messaging)
 
 
 def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: dict[str, Endpoint]) -> KafkaServices:

@@ -40,7 +40,7 @@ class NodeConsole:
         self._calls = OpenCalls()
         self._sessions: SharedSessions | None = None
         self.observer: NodeObserver | None = None
-        self.client_streams = ClientStreams(is_enabled=config.console_enable)
+        self.client_streams = ClientStreams()
         self.events: NodeEvents | None = None
         self._broker: Broker | None = None
         self._loading = asyncio.Lock()

@@ -8,8 +8,10 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.server import register_services
+from ottla.cluster.listeners.grpc.logins import AnonymousLogins
+from ottla.cluster.listeners.grpc.registration import rpc_handlers
 from ottla.cluster.listeners.grpc.transport.method_handlers import find_handler
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.node import grpc_services
@@ -32,7 +34,7 @@ class CallEnd(NamedTuple):
 
 
 class SimCall:
-    """A call on the broker's side. It has the methods of grpc.aio.ServicerContext that the services use."""
+    """A call on the broker's side. It has the methods of grpc.aio.ServicerContext that the dispatcher uses."""
 
     def __init__(self, path: str, timeout_s: float | None) -> None:
         self.path = path
@@ -48,21 +50,19 @@ class SimCall:
         self._handler = handler
         end = CallEnd(grpc.StatusCode.UNAVAILABLE, "Socket closed")
         try:
-            if handler.request_streaming:
+            if handler.response_streaming:
                 await handler.stream_stream(None, self)
-            elif handler.response_streaming:
-                await handler.unary_stream(await self.read(), self)
             else:
-                await self.write(await handler.unary_unary(await self.read(), self))
+                await self.write(await handler.stream_unary(None, self))
             end = CallEnd(grpc.StatusCode.OK)
         except _AbortedError as aborted:
             end = aborted.end
         finally:
             self.answers.put_nowait(end)
 
-    async def read(self) -> object:
+    async def read(self) -> bytes:
         """Return the next request."""
-        return self._handler.request_deserializer(await self.requests.get())
+        return await self.requests.get()
 
     async def write(self, message: object) -> None:
         """Send a response."""
@@ -88,19 +88,15 @@ class _AbortedError(grpc.aio.AbortError):
 
 
 class SimServices:
-    """All gRPC services of one broker. They register here as they do with a grpc.aio.Server."""
+    """All gRPC services of one broker, behind the same steps as on a real listener."""
 
     def __init__(self, broker: Broker, disk: Disk) -> None:
-        self._handlers: list[grpc.GenericRpcHandler] = []
         log_dir = LogDirService(broker.config.log_dir, broker.replicas, disk, broker.repairs, broker.scrub)
         memory = RequestMemory()
         # Simulated gRPC clients use the peer address.
         services = grpc_services(broker, PEER, RequestDurations(), log_dir, memory)
-        register_services(self, memory, *services)
-
-    def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
-        """Register the methods of a service."""
-        self._handlers += handlers
+        dispatcher = Dispatcher(broker.authorizer, broker.quotas, memory)
+        self._handlers = rpc_handlers(services, dispatcher, AnonymousLogins(PEER))
 
     async def answer(self, call: SimCall) -> None:
         """Serve a call until it ends."""

@@ -5,17 +5,20 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from typing import ClassVar
 
+from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.health import LivePage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb
+from tests.support.dispatchers import NO_QUOTAS
 from tests.support.timeouts import LIMIT_S
 
 PUBLISH = "/ottla.v1.MessagingService/Publish"
@@ -88,6 +91,10 @@ class Client:
 Use = Callable[[int, Publisher, ConnectCalls], Awaitable[None]]
 
 
+def serve_with(calls: ConnectCalls, call: UnaryCall) -> None:
+    calls.serve_calls(dict.fromkeys(METHODS, call), AllowAll(), NO_QUOTAS)
+
+
 def with_listener(
     use: Use, *, opened: bool = True, origins: AllowedOrigins | None = None, unsent: SendBudget | None = None
 ) -> None:
@@ -95,7 +102,7 @@ def with_listener(
         listener = HttpListener(Endpoint("WEB", "127.0.0.1", 0), unsent=unsent)
         calls, publisher = ConnectCalls(), Publisher()
         if opened:
-            calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, publisher.publish)})
+            serve_with(calls, UnaryCall(publisher.publish))
         site = HttpRouter(AllowedHosts([]), {"/livez": LivePage()}, calls, origins)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(listener.run(site))

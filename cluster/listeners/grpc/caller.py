@@ -13,11 +13,6 @@ Context = grpc.aio.ServicerContext[Any, Any]
 _CALLER: ContextVar[Caller | None] = ContextVar("ottla_caller", default=None)
 
 
-def caller_of(context: Context, listener: str) -> Caller:
-    """Return the client's identity."""
-    return _CALLER.get() or Caller(ANONYMOUS, host_of(context.peer()), "", listener)
-
-
 def client_of(context: Context) -> str:
     """Return whose share of the node a call uses: its principal's, or without a login its connection's."""
     caller = _CALLER.get()
@@ -30,5 +25,5 @@ def host_of(peer: str) -> str:
 
 
 def set_caller(caller: Caller) -> None:
-    """Name the client of the call that this task serves, after its login or after another node has identified it."""
+    """Name the client of the call that this task serves, so that it waits in the queue as its principal."""
     _CALLER.set(caller)

@@ -3,9 +3,7 @@ calls.
 """
 
 import asyncio
-import typing
-from collections.abc import Awaitable
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import grpc
 import grpc.aio
@@ -15,13 +13,13 @@ from google.rpc.error_details_pb2 import ErrorInfo, RetryInfo
 from google.rpc.status_pb2 import Status
 from grpc_status.rpc_status import to_status
 
+from ottla.cluster.listeners.grpc.caller import Context
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.v1 import common_pb2 as pb
 
 DOMAIN = "ottla"
 
-T = TypeVar("T")
 
 _STATUS = {
     ErrorCode.OFFSET_OUT_OF_RANGE: grpc.StatusCode.OUT_OF_RANGE,
@@ -130,8 +128,10 @@ def status_of(error: OttlaError) -> Status:
     return Status(code=status_code(error).value[0], message=str(error), details=details)
 
 
-async def abort(context: "grpc.aio.ServicerContext[typing.Any, typing.Any]", error: OttlaError) -> NoReturn:
+async def abort(context: Context, error: OttlaError) -> NoReturn:
     """End a call with status and details."""
+    # A frame of the traceback may refer to the error. That cycle would keep the call's requests in memory.
+    error.__traceback__ = None
     rich = to_status(status_of(error))
     try:
         await context.abort(rich.code, rich.details or "", rich.trailing_metadata or ())
@@ -139,14 +139,6 @@ async def abort(context: "grpc.aio.ServicerContext[typing.Any, typing.Any]", err
         # The client has disconnected. grpc.aio does not cancel a handler that is just ending its call.
         raise asyncio.CancelledError from None
     raise AssertionError("abort does not return")
-
-
-async def or_abort(work: Awaitable[T], context: "grpc.aio.ServicerContext[typing.Any, typing.Any]") -> T:
-    """Return the result of `work`, or end the call with its error."""
-    try:
-        return await work
-    except OttlaError as error:
-        await abort(context, error)
 
 
 def _duration(milliseconds: int) -> Duration:

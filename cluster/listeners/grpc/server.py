@@ -2,22 +2,21 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, cast
+from typing import NamedTuple, cast
 
 import grpc.aio
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
-from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from ottla.cluster.counters import GrpcQueueCounters
+from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.handlers.admin.service import GrpcAdmin
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.limits.admission import MAX_WINDOW_BYTES, Admission, QueueLimits
-from ottla.cluster.listeners.grpc.limits.bounds import bounded
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.limits.request_reader import ValidatingServer
-from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AuthenticatingServer
+from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AnonymousLogins, SecureLogins
+from ottla.cluster.listeners.grpc.registration import reflection_handler, rpc_handlers
+from ottla.cluster.listeners.grpc.table import SERVICES
 from ottla.cluster.listeners.grpc.transport.burst_check import can_serve_bursts
 from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
 from ottla.cluster.listeners.listener_security import ListenerSecurity
@@ -26,16 +25,6 @@ from ottla.cluster.peers.ports import bind_grpc
 from ottla.cluster.settings.cgroup_limits import usable_memory
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.v1 import (
-    admin_pb2,
-    admin_pb2_grpc,
-    groups_pb2,
-    groups_pb2_grpc,
-    log_pb2,
-    log_pb2_grpc,
-    messaging_pb2,
-    messaging_pb2_grpc,
-)
 
 # Maximum request size: enough for a batch with its envelope and for several partitions.
 MAX_MESSAGE_BYTES = 32 << 20
@@ -67,23 +56,14 @@ Options = Sequence[tuple[str, int]]
 ServerFactory = Callable[..., grpc.aio.Server]
 """Takes the keyword `options`, like `grpc.aio.server`."""
 
-SERVICES = (
-    log_pb2.DESCRIPTOR.services_by_name["LogService"].full_name,
-    admin_pb2.DESCRIPTOR.services_by_name["AdminService"].full_name,
-    groups_pb2.DESCRIPTOR.services_by_name["GroupService"].full_name,
-    messaging_pb2.DESCRIPTOR.services_by_name["MessagingService"].full_name,
-)
 
+class GrpcServices(NamedTuple):
+    """The handlers of one listener."""
 
-def register_services(
-    server: Any, memory: RequestMemory, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
-) -> None:
-    """Register the services behind the checks of request size and memory."""
-    validating_server: Any = ValidatingServer(server)
-    log_pb2_grpc.add_LogServiceServicer_to_server(bounded(log, memory), validating_server)
-    admin_pb2_grpc.add_AdminServiceServicer_to_server(bounded(admin, memory), validating_server)
-    groups_pb2_grpc.add_GroupServiceServicer_to_server(bounded(groups, memory), validating_server)
-    messaging_pb2_grpc.add_MessagingServiceServicer_to_server(bounded(messaging, memory), validating_server)
+    log: GrpcLog
+    admin: GrpcAdmin
+    groups: GrpcGroups
+    messaging: GrpcMessaging
 
 
 def burst_server(limits: QueueLimits, counters: GrpcQueueCounters, options: Options) -> grpc.aio.Server:
@@ -123,15 +103,8 @@ async def choose_server(config: NodeConfig, counters: GrpcQueueCounters) -> Serv
 class GrpcListener:
     """One gRPC listener. `serving` and `stopping` set its health status."""
 
-    def __init__(
-        self,
-        endpoint: Endpoint,
-        new_server: ServerFactory,
-        security: ListenerSecurity | None = None,
-        memory: RequestMemory | None = None,
-    ) -> None:
-        """Bind the port; calls are served after `start`. All listeners share `memory`. Raises ListenerError."""
-        self._memory = memory or RequestMemory()
+    def __init__(self, endpoint: Endpoint, new_server: ServerFactory, security: ListenerSecurity | None = None) -> None:
+        """Bind the port; calls are served after `start`. Raises ListenerError."""
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
         self._relay: GrpcRelay | None = None
@@ -146,20 +119,16 @@ class GrpcListener:
         self._health = health.aio.HealthServicer()
         self._messaging: GrpcMessaging | None = None
 
-    async def start(self, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging) -> None:
+    async def start(self, services: GrpcServices, dispatcher: Dispatcher) -> None:
         """Register the services and start serving. Raises ListenerError."""
-        self._messaging = messaging
-        server: Any = self._server
-        if self._relay is not None:
-            server = AuthenticatingServer(self._server, self.endpoint.name, self.security, self._relay)
-        register_services(server, self._memory, log, admin, groups, messaging)
+        self._messaging, name = services.messaging, self.endpoint.name
+        logins = AnonymousLogins(name) if self._relay is None else SecureLogins(name, self.security, self._relay)
+        reflection = reflection_handler((*SERVICES, health.SERVICE_NAME), logins)
+        self._server.add_generic_rpc_handlers((*rpc_handlers(services, dispatcher, logins), reflection))
         if self.security.requires_login:
             self._server.add_generic_rpc_handlers((AnonymousHealth(self._health).generic_handler(),))
         else:
             health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
-        names = (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
-        add_reflection: Any = reflection_pb2_grpc.add_ServerReflectionServicer_to_server
-        add_reflection(reflection.aio.ReflectionServicer(names), server)
         await self._set_health(health_pb2.HealthCheckResponse.NOT_SERVING)
         await self._server.start()
         if self._relay is not None:

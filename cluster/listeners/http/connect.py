@@ -6,21 +6,24 @@ permitted pages; the router answers their OPTIONS requests, and all others are r
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import grpc
 from google.protobuf.message import Message
 
-from ottla.cluster.listeners.grpc.limits.bounds import check_entries, check_nested_limits
+from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.limits.item_limits import Body
+from ottla.cluster.listeners.grpc.table import METHODS, Method
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
 from ottla.cluster.listeners.http.connect_errors import failure, refused
 from ottla.cluster.listeners.http.errors import BusyError, DeadlineExceededError
 from ottla.cluster.listeners.http.message_formats import FORMS, MessageFormat, unzipped
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
+from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -39,26 +42,46 @@ ENCODINGS = ("identity", "gzip")
 
 
 class UnaryCall(NamedTuple):
-    """A method of ottla.v1 that is served over HTTP."""
+    """The handler of a method of ottla.v1 over HTTP."""
 
-    request: type[Message]
-    method: Callable[[Caller, Any, float | None], Awaitable[Message]]
+    handler: Callable[[Caller, Any, float | None], Coroutine[Any, Any, Message]]
     """Gets the caller, the request and the remaining seconds, if the caller has sent a timeout. Raises OttlaError."""
     undelivered: Callable[[Caller, Any, Any], None] | None = None
     """Is called with the caller, the request and the response if the caller disconnects before it gets that."""
+
+
+class _Route(NamedTuple):
+    method: Method
+    call: UnaryCall
+    dispatcher: Dispatcher
+
+
+class _RunningCalls:
+    """Limits the number of calls. The listener has already limited their bodies."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    def take_or_refuse(self, _size: int) -> None:
+        if self._count >= CALLS_MAX:
+            raise BusyError(f"this node is already serving {CALLS_MAX} calls over HTTP")
+        self._count += 1
+
+    def release(self, _size: int) -> None:
+        self._count -= 1
 
 
 class ConnectCalls:
     """Serves calls by their path, such as `/ottla.v1.MessagingService/Publish`."""
 
     def __init__(self) -> None:
-        self._calls: Mapping[str, UnaryCall] | None = None
+        self._routes: Mapping[str, _Route] | None = None
         self._open = OpenCalls()
-        self._running = 0
 
-    def serve_calls(self, calls: Mapping[str, UnaryCall]) -> None:
-        """Serve these calls from now on."""
-        self._calls = calls
+    def serve_calls(self, calls: Mapping[str, UnaryCall], authorizer: Authorizer, quotas: ClientQuotas) -> None:
+        """Serve the methods that the table marks for HTTP. Raises KeyError if `calls` lacks the name of one."""
+        dispatcher = Dispatcher(authorizer, quotas, _RunningCalls())
+        self._routes = {row.path: _Route(row, calls[row.name], dispatcher) for row in METHODS.values() if row.http}
 
     async def close(self) -> None:
         """End all calls, so that their clients use other nodes."""
@@ -79,45 +102,41 @@ class ConnectCalls:
             reason = "unsupported content-encoding: use gzip or identity"
             return failure(grpc.StatusCode.UNIMPLEMENTED, reason, 501, [("Accept-Encoding", "gzip")])
         try:
-            if self._calls is None:
+            if self._routes is None:
                 raise BusyError("this node is still starting: use another one")
-            call = self._calls.get(request.path)
-            if call is None:
-                reason = f"there is no method {request.path}; the methods are {', '.join(self._calls)}"
+            route = self._routes.get(request.path)
+            if route is None:
+                reason = f"there is no method {request.path}; the methods are {', '.join(self._routes)}"
                 return failure(grpc.StatusCode.UNIMPLEMENTED, reason, 404)
             zipped = encoding == "gzip"
-            return await self._serve(call, form, zipped, request.headers, sender)
+            return await self._serve(route, form, zipped, request.headers, sender)
         except OttlaError as error:
             return refused(error)
 
     async def _serve(
-        self, call: UnaryCall, form: MessageFormat, zipped: bool, headers: Mapping[str, str], sender: "HttpPeer"
+        self, route: _Route, form: MessageFormat, zipped: bool, headers: Mapping[str, str], sender: "HttpPeer"
     ) -> HttpResponse:
+        method, call, dispatcher = route
         now = asyncio.get_running_loop().time
         max_wait_s = _max_wait_s(headers)
         until_s = None if max_wait_s is None else now() + max_wait_s
         body = await sender.body(form.max_bytes, headers.get("content-length", ""))
         # Connect's clients do not compress an empty body.
-        message = await self._read(call.request, form, body, zipped and bool(body))
+        message = await self._read(method.request_type, form, body, zipped and bool(body))
         del body
-        check_entries(message)
-        await check_nested_limits(message)
         left_s = None if until_s is None else until_s - now()
         if left_s is not None and left_s <= 0:
             raise DeadlineExceededError("the call's timeout expired before it began")
-        if self._running >= CALLS_MAX:
-            raise BusyError(f"this node is already serving {CALLS_MAX} calls over HTTP")
-        self._running += 1
         try:
             async with asyncio.timeout_at(until_s) as limit:
-                work = self._open.finish(call.method(sender.caller, message, left_s))
-                result = await sender.unless_disconnected(work)
+                work = dispatcher.answer_request(
+                    method, sender.caller, message, lambda allowed: call.handler(sender.caller, allowed, left_s)
+                )
+                result = await sender.unless_disconnected(self._open.finish(work))
         except TimeoutError:
             if not limit.expired():
                 raise
             raise DeadlineExceededError(f"there was no answer within {max_wait_s:g} s") from None
-        finally:
-            self._running -= 1
         undelivered = None
         if call.undelivered is not None:
             undelivered = partial(call.undelivered, sender.caller, message, result)

@@ -3,27 +3,24 @@
 import asyncio
 import gc
 import weakref
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock
 
 import grpc
 import grpc.aio
 import pytest
+from google.protobuf.message import Message
 
-from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX, bounded
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX
+from ottla.cluster.listeners.grpc.logins import AnonymousLogins
+from ottla.cluster.listeners.grpc.registration import rpc_handlers
+from ottla.cluster.listeners.grpc.table import METHODS
+from ottla.cluster.listeners.grpc.transport.method_handlers import find_handler, function_of
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import admin_pb2, groups_pb2
 from ottla.v1 import log_pb2 as pb
-
-
-class Service:
-    """A service whose ListOffsets returns the number of queries."""
-
-    async def ListOffsets(self, request: pb.ListOffsetsRequest, _: object) -> int:  # noqa: N802
-        return len(request.queries)
-
-    async def Any(self, _request: object, _context: object) -> str:  # noqa: N802
-        return "served"
+from tests.support.dispatchers import open_dispatcher
 
 
 class Context:
@@ -31,15 +28,29 @@ class Context:
 
     code: grpc.StatusCode | None = None
     details = ""
+    request = b""
+
+    def peer(self) -> str:
+        return "ipv4:127.0.0.1:50000"
+
+    async def read(self) -> bytes:
+        return self.request
 
     async def abort(self, code: grpc.StatusCode, details: str, _metadata: object) -> None:
         self.code, self.details = code, details
         raise grpc.aio.AbortError
 
 
+def serve(request: Message, handler: object, context: Context) -> Any:
+    """Return the coroutine that a server runs for a request."""
+    name, context.request = request.DESCRIPTOR.name.removesuffix("Request"), request.SerializeToString()
+    handlers = rpc_handlers([SimpleNamespace(**{name: handler})], open_dispatcher(), AnonymousLogins("GRPC"))
+    return function_of(find_handler(handlers, METHODS[name].path))(None, context)
+
+
 def ask(entries: int, context: Context) -> int:
     request = pb.ListOffsetsRequest(queries=[pb.OffsetQuery()] * entries)
-    return asyncio.run(bounded(Service(), RequestMemory()).ListOffsets(request, context))
+    return int(asyncio.run(serve(request, AsyncMock(side_effect=lambda read, _: len(read.queries)), context)))
 
 
 def test_requests_within_the_limits_are_served() -> None:
@@ -54,10 +65,10 @@ def test_a_request_above_a_limit_is_rejected_by_name() -> None:
     assert "ListOffsetsRequest.queries has 10001 entries" in context.details
 
 
-def refusal(request: object) -> str:
+def refusal(request: Message) -> str:
     context = Context()
     try:
-        return str(asyncio.run(bounded(Service(), RequestMemory()).Any(request, context)))
+        return str(asyncio.run(serve(request, AsyncMock(return_value="served"), context)))
     except grpc.aio.AbortError:
         return context.details
 
@@ -89,15 +100,14 @@ def test_the_bounds_do_not_limit_record_size() -> None:
     assert refusal(pb.ProduceRequest(partitions=[pb.PartitionProduce(records=[record])])) == "served"
 
 
-def test_an_aborted_call_leaves_nothing_to_the_garbage_collector() -> None:
+@pytest.mark.parametrize("request_type", [pb.ProduceRequest, pb.StreamProduceRequest])
+def test_an_aborted_call_leaves_nothing_to_the_garbage_collector(request_type: type[Message]) -> None:
     """gRPC keeps the exception in the call's context. Each refused request of 20 MB stayed in memory for an hour."""
 
-    class Refusing:
-        async def Publish(self, request: object, context: Context) -> None:  # noqa: N802
-            try:
-                raise InvalidRequestError("no")
-            except InvalidRequestError as error:
-                await abort(context, error)  # type: ignore[arg-type]
+    async def refuse(*_: object) -> None:
+        # Like the handlers of streams, this frame refers to its error.
+        error = InvalidRequestError("no")
+        raise error
 
     class Keeping(Context):
         """Keeps the exception, as gRPC's context does."""
@@ -111,7 +121,7 @@ def test_an_aborted_call_leaves_nothing_to_the_garbage_collector() -> None:
     async def call() -> "weakref.ref[Keeping]":
         context = Keeping()
         found = weakref.ref(context)
-        calling = bounded(Refusing(), RequestMemory()).Publish(pb.ProduceRequest(), context)
+        calling = serve(request_type(), refuse, context)
         # The traceback refers to this frame, too.
         del context
         with pytest.raises(grpc.aio.AbortError):

@@ -15,8 +15,8 @@ from google.rpc.status_pb2 import Status
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.listeners.grpc.caller import set_caller
 from ottla.cluster.listeners.grpc.limits import call_queue
-from ottla.cluster.listeners.grpc.limits.admission import LONG_POLLS, UNQUEUED, WITH_RECORDS
 from ottla.cluster.listeners.grpc.server import burst_server
+from ottla.cluster.listeners.grpc.table import Queue, queue_of
 from ottla.cluster.security.caller import Caller
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
 from tests.support.grpc_servers import LIMITS, RunningServer, running_server, unary
@@ -150,5 +150,6 @@ def test_only_unary_calls_are_queued() -> None:
     files = (admin_pb2, groups_pb2, log_pb2, messaging_pb2)
     services = [service for file in files for service in file.DESCRIPTOR.services_by_name.values()]
     methods = {method.name: method.server_streaming for service in services for method in service.methods}
-    assert {name for name, is_stream in methods.items() if is_stream} == UNQUEUED & methods.keys()
-    assert LONG_POLLS < WITH_RECORDS < methods.keys() - UNQUEUED
+    assert {name for name, is_stream in methods.items() if is_stream} == {
+        name for name in methods if queue_of(name) is Queue.NONE
+    }

@@ -18,7 +18,7 @@ from ottla.cluster.listeners.http.message_formats import JSON_BYTES_MAX
 from ottla.cluster.security.caller import Caller
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.clocks import skip_loop_time
-from tests.support.http_calls import HELLO, JSON, PUBLISH, Client, Publisher, code, with_listener
+from tests.support.http_calls import HELLO, JSON, PUBLISH, Client, Publisher, code, serve_with, with_listener
 from tests.support.http_responses import answers
 from tests.support.timeouts import LIMIT_S
 
@@ -211,7 +211,7 @@ def test_a_call_hears_that_its_answer_was_not_delivered() -> None:
         lost.set()
 
     async def use(port: int, _publisher: Publisher, calls: ConnectCalls) -> None:
-        calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, answer, undelivered)})
+        serve_with(calls, UnaryCall(answer, undelivered))
         client = await Client.to(port)
         client.send(HELLO)
         await client.reader.readexactly(1)

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ottla.cluster.listeners.grpc.guards.throttling import CallThrottle
+from ottla.cluster.listeners.grpc.limits.throttling import CallThrottle
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.racks import Racks
@@ -155,7 +155,7 @@ def test_kafka_and_grpc_consumers_that_share_a_quota_all_get_records() -> None:
 
     async def stream(broker: Broker) -> None:
         while responses.total() < 100:
-            await CallThrottle(broker.quotas, ANYBODY, "StreamFetch").wait_for_quota()
+            await CallThrottle(broker.quotas, ANYBODY, CONSUMER_BYTE_RATE).wait_for_quota()
             broker.quotas.charge_quota(ANYBODY, CONSUMER_BYTE_RATE, 100_000)
             responses["grpc"] += 1
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from itertools import pairwise
 from typing import Any, cast
 
@@ -12,12 +11,14 @@ import pytest
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
+from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import KEEPALIVE_S, LINGER_S, Context, serve
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.send_budget import SendBudget
+from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
 from ottla.v1 import common_pb2
@@ -56,10 +57,6 @@ class Call:
     def peer(self) -> str:
         return "ipv4:127.0.0.1:50000"
 
-    async def abort(self, code: grpc.StatusCode, _details: str, _metadata: object) -> None:
-        self.refused = code
-        raise grpc.aio.AbortError
-
     def say(self, *topics: str, **more: Any) -> None:
         """Send a request from the client."""
         subscribe = [pb.FetchPartition(topic=each) for each in topics]
@@ -80,8 +77,10 @@ class Call:
         fetch = by or GrpcFetch(
             FetchService(Served(self.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget()
         )
-        with suppress(grpc.aio.AbortError):
+        try:
             await serve(fetch, ANYBODY, cast("Context", self))
+        except OttlaError as error:
+            self.refused = status_code(error)
         self.ended_s = self.now_s
 
 

@@ -16,7 +16,7 @@ from ottla.cluster.services import send_budget
 from ottla.cluster.services.send_budget import Recipient, SendBudget
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.fetch_service import leading
-from tests.support.http_calls import HELLO, PUBLISH, Client, Publisher, code
+from tests.support.http_calls import HELLO, Client, Publisher, code, serve_with
 from tests.support.http_calls import with_listener as with_http_listener
 from tests.support.kafka_connection import answers, fetch, with_listener
 
@@ -99,7 +99,7 @@ def test_records_are_taken_back_while_the_user_has_too_many_unread(monkeypatch: 
         return pb.PullResponse(records=[pb.ReceivedRecord(topic="x")])
 
     async def use(port: int, _publisher: Publisher, calls: ConnectCalls) -> None:
-        calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, answer, lambda *call: taken_back.append(call))})
+        serve_with(calls, UnaryCall(answer, lambda *call: taken_back.append(call)))
         client = await Client.to(port)
         unsent.reserve("User:ANONYMOUS", "a connection").resize(1_000_000)
         with unsent.reserve("User:ANONYMOUS", "another connection") as reservation:

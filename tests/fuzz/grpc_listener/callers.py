@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Sequence
 from typing import Any, ClassVar, NoReturn, Protocol
 
 import grpc
@@ -10,6 +10,8 @@ import grpc.aio
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from ottla.cluster.listeners.grpc.table import METHODS
+from ottla.cluster.listeners.grpc.transport.method_handlers import find_handler, function_of
 from tests.fuzz.grpc_listener.calls import Call
 from tests.fuzz.grpc_listener.loop_time import OWN
 from tests.fuzz.grpc_listener.members import Members
@@ -31,28 +33,23 @@ class Caller(Protocol):
 
 
 class Insider:
-    """Calls the handlers directly, as grpc.aio would. `services` maps names to services."""
+    """Calls the handlers directly, as grpc.aio would."""
 
     BEGIN: ClassVar[str] = ""
 
-    def __init__(self, services: Mapping[str, object], members: Members) -> None:
+    def __init__(self, services: Sequence[grpc.GenericRpcHandler], members: Members) -> None:
         self._services = services
         self._members = members
 
     async def make(self, call: Call) -> grpc.StatusCode | None:
         """Call the handler. If the caller leaves first, the handler is cancelled and must end."""
-        service = self._services[call.method.containing_service.name]
-        handler: Any = getattr(service, call.method.name)
+        handler = function_of(find_handler(self._services, METHODS[call.method.name].path))
         context = _Context(call)
         leaving = asyncio.timeout(call.max_wait_s)
         try:
             async with leaving:
-                if call.method.client_streaming:
-                    await handler(None, context)
-                elif call.method.server_streaming:
-                    await handler(call.requests[0], context)
-                else:
-                    answer = await handler(call.requests[0], context)
+                answer = await handler(None, context)
+                if not call.method.server_streaming:
                     answer.SerializeToString()
                     self._members.answered(call.requests[0], answer)
         except grpc.aio.AbortError:
@@ -73,7 +70,6 @@ class _Context:
         self._loop = asyncio.get_running_loop()
         self._ends_s = self._loop.time() + call.max_wait_s
         self._taken = 0
-        self._trailing_metadata: object = ()
         self.status: grpc.StatusCode | None = None
 
     def time_remaining(self) -> float:
@@ -82,20 +78,17 @@ class _Context:
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
         return ()
 
-    def trailing_metadata(self) -> object:
-        return self._trailing_metadata
-
     def peer(self) -> str:
         return "ipv4:127.0.0.1:50000"
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: object = ()) -> NoReturn:
-        self.status, self._trailing_metadata = code, trailing_metadata
+        self.status = code
         raise grpc.aio.AbortError(f"{code} {details} {trailing_metadata}")
 
     async def read(self) -> object:
         await asyncio.sleep(0)
         if self._messages:
-            return self._messages.popleft()
+            return self._messages.popleft().SerializeToString()
         if not self._call.ends_side:
             await self._silence()
         return grpc.aio.EOF

@@ -1,18 +1,17 @@
 """A whole node in the fuzzer's own process, whose handlers can be called without a socket."""
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import patch
 
-from ottla.cluster.listeners.grpc.handlers.admin.service import GrpcAdmin
-from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
-from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
-from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
-from ottla.cluster.listeners.grpc.limits.bounds import bounded
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.server import GrpcListener
+import grpc
+
+from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
+from ottla.cluster.listeners.grpc.logins import AnonymousLogins
+from ottla.cluster.listeners.grpc.registration import rpc_handlers
+from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices
 from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load
 from tests.support.timeouts import LIMIT_S
@@ -28,24 +27,16 @@ SETTINGS = (
 
 
 class OpenListener:
-    """The address of a node's gRPC listener, and its services by name."""
+    """The address of a node's gRPC listener, and its services."""
 
     def __init__(self) -> None:
         self.address = ""
-        self.services: Mapping[str, object] = {}
+        self.services: Sequence[grpc.GenericRpcHandler] = ()
 
-    def opened(
-        self, listener: GrpcListener, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
-    ) -> None:
+    def opened(self, listener: GrpcListener, services: GrpcServices, dispatcher: Dispatcher) -> None:
         """Record the address, and the services as they are registered with grpc.aio."""
         self.address = f"127.0.0.1:{listener.port}"
-        memory = RequestMemory()
-        self.services = {
-            "LogService": bounded(log, memory),
-            "AdminService": bounded(admin, memory),
-            "GroupService": bounded(groups, memory),
-            "MessagingService": bounded(messaging, memory),
-        }
+        self.services = rpc_handlers(services, dispatcher, AnonymousLogins(listener.endpoint.name))
 
 
 @asynccontextmanager
@@ -54,11 +45,9 @@ async def running(folder: Path) -> AsyncIterator[OpenListener]:
     found = OpenListener()
     start = GrpcListener.start
 
-    async def start_and_tell(
-        listener: GrpcListener, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
-    ) -> None:
-        found.opened(listener, log, admin, groups, messaging)
-        await start(listener, log, admin, groups, messaging)
+    async def start_and_tell(listener: GrpcListener, services: GrpcServices, dispatcher: Dispatcher) -> None:
+        found.opened(listener, services, dispatcher)
+        await start(listener, services, dispatcher)
 
     node = Node(load(None, {}, (f"log.dir={folder}", *SETTINGS)))
     with patch.object(GrpcListener, "start", start_and_tell):

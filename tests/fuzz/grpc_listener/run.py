@@ -12,9 +12,10 @@ import sys
 import tempfile
 import time
 import traceback
-from collections.abc import Mapping
+from collections.abc import Sequence
 from pathlib import Path
 
+import grpc
 import grpc.aio
 
 from ottla import Admin
@@ -45,7 +46,7 @@ class RandomCalls:
         self._judge = judge
         self._members = Members()
 
-    async def run(self, services: Mapping[str, object], address: str) -> None:
+    async def run(self, services: Sequence[grpc.GenericRpcHandler], address: str) -> None:
         """Make calls until the inputs run out."""
         inside = Insider(services, self._members)
         async with grpc.aio.insecure_channel(address) as channel:

@@ -25,7 +25,7 @@ import ottla.sync
 from ottla.client.kafka.login import logged_in
 from ottla.client.security.acl_roles import producer_acls
 from ottla.client.security.client_config import COMMAND_CONFIG
-from ottla.cluster.listeners.grpc.server import SERVICES
+from ottla.cluster.listeners.grpc.table import SERVICES
 from ottla.lab.outside.cluster import ExternalCluster
 from ottla.v1 import log_pb2, messaging_pb2
 from tests.cluster.security.authentication.logins_lab import basic

@@ -16,6 +16,7 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.node.broker import Broker
@@ -104,7 +105,9 @@ class Publisher:
 
 
 class Line:
-    """The stream between a client and a node, as grpc.aio shows it to the node."""
+    """The stream between a client and a node, as the node's handler sees it."""
+
+    is_throttled = False
 
     def __init__(self, rng: random.Random, journal: Journal) -> None:
         self._rng = rng
@@ -128,11 +131,6 @@ class Line:
             self._journal.leaves(record)
         await asyncio.sleep(self._rng.uniform(0.0001, 0.002))
         await self._down.put(message)
-
-    async def abort(self, code: grpc.StatusCode, details: str, _metadata: Any) -> None:
-        """Node side: abort the call."""
-        assert code is grpc.StatusCode.UNAVAILABLE, f"{code}: {details}"
-        raise grpc.aio.AbortError
 
     def say(self, message: pb.ConsumeRequest) -> None:
         """Client side: send a request."""
@@ -250,8 +248,9 @@ class Worker:
 async def _served(listener: GrpcConsume, line: Any) -> None:
     try:
         await listener.serve(ANYBODY, line)
-    except grpc.aio.AbortError:
-        return
+    except OttlaError as error:
+        if status_code(error) is not grpc.StatusCode.UNAVAILABLE:
+            raise
     except OSError:
         # A killed node gets an OSError from its disk.
         return

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,8 +11,11 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.listeners.grpc.guards.throttling import ThrottledContext
+from ottla.cluster.listeners.grpc.calls import Stream
+from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.table import METHODS
+from ottla.errors import OttlaError
 from ottla.lab.sim_cluster import SimCluster
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
@@ -40,10 +43,6 @@ class Client(Line):
         await self.reads.wait()
         assert not message.leaving
         self.responses.put_nowait(message)
-
-    async def abort(self, code: grpc.StatusCode, details: str, _metadata: Any) -> None:
-        self.status = details
-        await super().abort(code, details, _metadata)
 
     async def next_record(self) -> pb.ReceivedRecord:
         while not (records := (await self.responses.get()).records):
@@ -79,11 +78,19 @@ class Group:
             throttle_s=lambda *_: 0,
             charge_quota=lambda *_: None,
         )
-        context: Any = ThrottledContext(client, quotas, ANYBODY, "Consume")
-        with suppress(grpc.aio.AbortError):
+
+        async def read() -> bytes:
+            return (await client.read()).SerializeToString()
+
+        context: Any = SimpleNamespace(read=read, write=client.write, peer=client.peer)
+        try:
             await GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters()).serve(
-                ANYBODY, context
+                ANYBODY, Stream(ANYBODY, context, METHODS["Consume"], quotas)
             )
+        except OttlaError as error:
+            if status_code(error) is not grpc.StatusCode.UNAVAILABLE:
+                raise
+            client.status = str(error)
 
 
 @asynccontextmanager

@@ -15,16 +15,10 @@ from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.listeners.grpc.caller import Context, client_of
 from ottla.cluster.listeners.grpc.errors import status_of
-from ottla.cluster.listeners.grpc.limits.bounds import STREAMS
 from ottla.cluster.listeners.grpc.limits.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
+from ottla.cluster.listeners.grpc.table import Queue, queue_of
 from ottla.errors import PUSHBACK_KEY, ErrorCode, OttlaError
 
-UNQUEUED = frozenset((*STREAMS, "WatchMember", "ServerReflectionInfo", "Watch", "Check"))
-"""Streams, and the health check: it is answered at once, and a refusal could get the node restarted."""
-LONG_POLLS = frozenset(("Pull", "Fetch"))
-"""These calls leave the queue once they are read, because they may then wait for records."""
-WITH_RECORDS = LONG_POLLS | {"Publish", "PublishAtomic", "Produce"}
-"""These calls have a queue of their own, so that administration and acknowledgements pass them."""
 SERVICE_FRACTION, SERVICE_MAX_S = 0.75, 5.0
 """A call stops waiting when this part of its time is left, or this many seconds if that is less."""
 MAX_TIMER_S = 60.0
@@ -101,9 +95,9 @@ class Admission:
 
     def new_ticket(self, method: str) -> "Ticket | None":
         """Return the ticket for a call of a method, such as "Publish"; None if the call does not wait."""
-        if method in UNQUEUED:
+        if (queue := queue_of(method)) is Queue.NONE:
             return None
-        return Ticket(self._records if method in WITH_RECORDS else self._control, method in LONG_POLLS)
+        return Ticket(self._control if queue is Queue.CONTROL else self._records, queue is Queue.LONG_POLL)
 
 
 class _TimedQueue:

@@ -2,15 +2,9 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any
-
-import grpc.aio
 
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.grpc.errors import abort
 from ottla.errors import ErrorCode, OttlaError
-
-Context = grpc.aio.ServicerContext[Any, Any]
 
 MAX_STREAMS = 20_000
 STREAM_BYTES = 64 << 10
@@ -34,13 +28,12 @@ class StreamLimiter:
         self.round_limiter = RoundLimiter()
 
     @asynccontextmanager
-    async def slot(self, context: Context, call: str) -> AsyncIterator[None]:
-        """Count one stream of the method `call`, or end the call if there are too many."""
+    async def slot(self, call: str) -> AsyncIterator[None]:
+        """Count one stream of the method `call`. Raises TooManyStreamsError."""
         if self.open_streams >= self.max_streams:
-            error = TooManyStreamsError(
+            raise TooManyStreamsError(
                 f"this node already serves {self.open_streams} {call} calls: use fewer calls, or retry later"
             )
-            await abort(context, error)
         self.open_streams += 1
         try:
             await self.round_limiter.acquire()

@@ -1,1 +1,1 @@
-"""The gRPC server, which knows nothing about the methods that it serves. Start with `burst_server.py`."""
+"""The gRPC server: it accepts calls, moves their messages and ends them. Start with `burst_server.py`."""

@@ -333,10 +333,6 @@ class _Call:
         """Return the caller's headers."""
         return cast("Metadata", self._event.invocation_metadata)
 
-    def trailing_metadata(self) -> Metadata:
-        """Return the trailers that were sent with the status."""
-        return self._trailers or ()
-
     def time_remaining(self) -> float | None:
         """Return the seconds until the deadline; None without one."""
         left_s: float = self._event.call_details.deadline - real_time.time_ns() / 1e9

@@ -7,9 +7,6 @@ import asyncio
 from collections.abc import Awaitable
 from typing import Any, TypeVar
 
-import grpc.aio
-
-from ottla.cluster.listeners.grpc.errors import abort
 from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
 
@@ -17,7 +14,6 @@ CLOSE_TIMEOUT_S = 1.0
 STOPPING = "this node is stopping: send the request to another node"
 
 T = TypeVar("T")
-Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class StoppingError(OttlaError):
@@ -33,13 +29,6 @@ class OpenCalls:
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closing = False
-
-    async def serve(self, work: Awaitable[T], context: Context) -> T:
-        """Return the result of `work`, the handler of a call. Ends the call if the node stops first."""
-        try:
-            return await self.finish(work)
-        except StoppingError as error:
-            await abort(context, error)
 
     def refuse_if_stopping(self) -> None:
         """Raise StoppingError if the node stops. `finish` cannot end work that never waits."""

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.listeners.grpc.guards.call_guard import guarded
+from ottla.cluster.listeners.grpc.registration import rpc_handlers
 from ottla.cluster.listeners.http.guards import guarded_pages
 from ottla.cluster.listeners.kafka.guards import table
 from ottla.cluster.listeners.kafka.guards.table import guarded_apis, request_name
@@ -76,7 +76,7 @@ def test_a_request_without_a_row_or_a_guard_is_not_served(monkeypatch: pytest.Mo
 
     nothing: Any = None
     with pytest.raises(KeyError, match="DropEverything"):
-        _ = guarded(Service(), "GRPC", AllowAll(), nothing).DropEverything
+        rpc_handlers([Service()], nothing, nothing)
     with pytest.raises(KeyError, match="/debug"):
         guarded_pages({"/debug": nothing}, AllowAll())
     monkeypatch.setattr(table, "GUARDS", {})

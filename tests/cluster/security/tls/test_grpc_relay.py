@@ -19,17 +19,18 @@ import pytest
 from grpc.experimental.session_cache import ssl_session_cache_lru
 
 from ottla.certificates.certificate_folder import CertificateFolder
-from ottla.cluster.listeners.grpc.caller import caller_of
+from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
-from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory
+from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, ServerFactory
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers import grpc_relay
 from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.settings.endpoints import Endpoint
-from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
+from ottla.v1 import admin_pb2, admin_pb2_grpc
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic
 from tests.support.certificates import client_context, new_certificates
+from tests.support.dispatchers import open_dispatcher
 from tests.support.grpc_servers import BOTH_SERVERS, OWN_CONNECTION
 from tests.support.timeouts import LIMIT_S
 from tests.support.tls_listeners import HOST, LOOPS, REQUIRED, secured, until
@@ -38,19 +39,18 @@ ENDPOINT = Endpoint("GRPC", HOST, 0)
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-class _SaysCaller(admin_pb2_grpc.AdminServiceServicer):
-    async def DescribeCluster(self, _request: Any, context: Any) -> Any:  # noqa: N802
-        caller = caller_of(context, "GRPC")
+class _SaysCaller:
+    async def DescribeCluster(self, _request: Any, call: Call) -> Any:  # noqa: N802
+        caller = call.caller
         return admin_pb2.DescribeClusterResponse(cluster_id=f"{caller.principal} at {caller.host}")
 
 
 @asynccontextmanager
 async def serving(new_server: ServerFactory, security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
     listener = GrpcListener(ENDPOINT, new_server, security)
-    kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysCaller, groups_pb2_grpc.GroupServiceServicer)
+    admin: Any = _SaysCaller()
     nobody: Any = None
-    log, admin, groups = [kind() for kind in kinds]
-    await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody, nobody, nobody, nobody))
+    await listener.start(GrpcServices(nobody, admin, nobody, GrpcMessaging(*6 * [nobody])), open_dispatcher())
     assert listener._relay is not None
     try:
         async with asyncio.timeout(LIMIT_S):

@@ -3,15 +3,13 @@
 import asyncio
 from collections.abc import Callable
 from itertools import groupby, islice
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 from uuid import UUID
-
-import grpc.aio
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.listeners.grpc.caller import caller_of
-from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
+from ottla.cluster.listeners.grpc.calls import Call
+from ottla.cluster.listeners.grpc.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.handlers import metadata as grpc_metadata
 from ottla.cluster.listeners.grpc.handlers.admin import access, configs
 from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX
@@ -27,7 +25,6 @@ from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
 from ottla.cluster.security.authorization.requirements import STORE_CHANGE
-from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.client_quotas import ClientQuotaService
@@ -48,9 +45,8 @@ from ottla.kraft.metadata.topic_names import MAX_NAME_LENGTH
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.stray_logs import StrayLog
 from ottla.v1 import admin_pb2 as pb
-from ottla.v1 import admin_pb2_grpc, common_pb2
+from ottla.v1 import common_pb2
 
-Context = grpc.aio.ServicerContext[Any, Any]
 ReplyT = TypeVar("ReplyT")
 DAMAGED_RANGES_MAX = 1000
 DEFAULT_TIMEOUT_S, MAX_TIMEOUT_S = 60.0, 3600.0
@@ -73,7 +69,7 @@ class BackupServices(NamedTuple):
     authorizer: Authorizer
 
 
-class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
+class GrpcAdmin:
     """Serves AdminService on one listener."""
 
     def __init__(
@@ -104,19 +100,14 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
         self._quorum = quorum
         self._delete_records = delete_records
 
-    def _caller(self, context: Context) -> Caller:
-        return caller_of(context, self._listener)
-
-    async def _change(self, request: requests.ControllerRequest, kind: type[ReplyT], context: Context) -> ReplyT:
-        reply = await or_abort(self._admin.change(self._caller(context), request, context.time_remaining()), context)
+    async def _change(self, request: requests.ControllerRequest, kind: type[ReplyT], call: Call) -> ReplyT:
+        reply = await self._admin.change(call.caller, request, call.time_remaining())
         assert isinstance(reply, kind), reply
         return reply
 
     # The cluster, topics and partitions.
 
-    async def DescribeCluster(
-        self, _request: pb.DescribeClusterRequest, _context: Context
-    ) -> pb.DescribeClusterResponse:
+    async def DescribeCluster(self, _request: pb.DescribeClusterRequest, _call: Call) -> pb.DescribeClusterResponse:
         """Return the cluster as this node sees it."""
         image = self._admin.image
         return pb.DescribeClusterResponse(
@@ -132,17 +123,14 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
     def _brokers(self, image: MetadataImage) -> list[pb.Broker]:
         return grpc_metadata.brokers(image, self._listener, self._admin.advertised_metadata)
 
-    async def GetMetadata(self, request: pb.GetMetadataRequest, context: Context) -> pb.GetMetadataResponse:
+    async def GetMetadata(self, request: pb.GetMetadataRequest, call: Call) -> pb.GetMetadataResponse:
         """Return brokers and topics as this node sees them. An unknown topic is only reported as nonexistent if the
         controller does not know it either.
         """
         if request.catch_up:
-            await self._change(requests.ReadIndex(), replies.Done, context)
+            await self._change(requests.ReadIndex(), replies.Done, call)
         certain = await self._admin.refresh_topics(name for name in request.topics if name)
-        try:
-            image = self._admin.current_image()
-        except OttlaError as error:
-            await abort(context, error)
+        image = self._admin.current_image()
         names = dict.fromkeys(request.topics) or sorted(image.topics_by_name)
         topics = grpc_metadata.topics(image, [name for name in names if name], certain=certain)
         for topic in topics:
@@ -159,23 +147,21 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             stale=self._admin.advertised_metadata.stale,
         )
 
-    async def CreateTopics(self, request: pb.CreateTopicsRequest, context: Context) -> pb.CreateTopicsResponse:
+    async def CreateTopics(self, request: pb.CreateTopicsRequest, call: Call) -> pb.CreateTopicsResponse:
         """Create topics, each with its own result."""
         change = requests.CreateTopics(
             topics=tuple(await map_in_pieces(request.topics, _new_topic)), validate_only=request.validate_only
         )
-        reply = await self._change(change, replies.TopicsCreated, context)
+        reply = await self._change(change, replies.TopicsCreated, call)
         return pb.CreateTopicsResponse(topics=await map_in_pieces(reply.topics, _created))
 
-    async def DeleteTopics(self, request: pb.DeleteTopicsRequest, context: Context) -> pb.DeleteTopicsResponse:
+    async def DeleteTopics(self, request: pb.DeleteTopicsRequest, call: Call) -> pb.DeleteTopicsResponse:
         """Delete topics, each with its own result."""
         change = requests.DeleteTopics(names=tuple(request.names))
-        reply = await self._change(change, replies.TopicsDeleted, context)
+        reply = await self._change(change, replies.TopicsDeleted, call)
         return pb.DeleteTopicsResponse(topics=await map_in_pieces(reply.topics, _deleted))
 
-    async def CreatePartitions(
-        self, request: pb.CreatePartitionsRequest, context: Context
-    ) -> pb.CreatePartitionsResponse:
+    async def CreatePartitions(self, request: pb.CreatePartitionsRequest, call: Call) -> pb.CreatePartitionsResponse:
         """Increase a topic's number of partitions."""
         change = requests.CreatePartitions(
             topic=request.topic,
@@ -183,13 +169,13 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             assignments=tuple(await map_in_pieces(request.assignments, _assigned)),
             validate_only=request.validate_only,
         )
-        await self._change(change, replies.Done, context)
+        await self._change(change, replies.Done, call)
         return pb.CreatePartitionsResponse()
 
-    async def DeleteRecords(self, request: pb.DeleteRecordsRequest, context: Context) -> pb.DeleteRecordsResponse:
+    async def DeleteRecords(self, request: pb.DeleteRecordsRequest, call: Call) -> pb.DeleteRecordsResponse:
         """Delete the oldest records of partitions that this node leads."""
         response = pb.DeleteRecordsResponse()
-        caller = self._caller(context)
+        caller = call.caller
         yield_budget = YieldBudget()
         for partition in request.partitions:
             await yield_budget.pause()
@@ -204,31 +190,31 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             )
         return response
 
-    async def ElectLeaders(self, request: pb.ElectLeadersRequest, context: Context) -> pb.ElectLeadersResponse:
+    async def ElectLeaders(self, request: pb.ElectLeadersRequest, call: Call) -> pb.ElectLeadersResponse:
         """Elect leaders for partitions, each with its own result."""
         if request.type not in pb.ElectionType.values():
             names = ", ".join(pb.ElectionType.keys())
             error = f"unknown election type {request.type}: this release supports {names}"
-            await abort(context, InvalidRequestError(error))
+            raise InvalidRequestError(error)
         change = requests.ElectLeaders(
             unclean=request.type == pb.ELECTION_TYPE_UNCLEAN,
             partitions=tuple(await map_in_pieces(request.partitions, _topic_partition)),
         )
-        reply = await self._change(change, replies.LeadersElected, context)
+        reply = await self._change(change, replies.LeadersElected, call)
         return pb.ElectLeadersResponse(partitions=await map_in_pieces(reply.partitions, _elected))
 
     async def AlterPartitionReassignments(
-        self, request: pb.AlterPartitionReassignmentsRequest, context: Context
+        self, request: pb.AlterPartitionReassignmentsRequest, call: Call
     ) -> pb.AlterPartitionReassignmentsResponse:
         """Begin or cancel reassignments of partitions, each with its own result."""
         change = requests.AlterPartitionReassignments(
             reassignments=tuple(await map_in_pieces(request.reassignments, _reassignment))
         )
-        reply = await self._change(change, replies.ReassignmentsAltered, context)
+        reply = await self._change(change, replies.ReassignmentsAltered, call)
         return pb.AlterPartitionReassignmentsResponse(partitions=await map_in_pieces(reply.partitions, _reassigned))
 
     async def ListPartitionReassignments(
-        self, _request: pb.ListPartitionReassignmentsRequest, _context: Context
+        self, _request: pb.ListPartitionReassignmentsRequest, _call: Call
     ) -> pb.ListPartitionReassignmentsResponse:
         """List the partitions with an ongoing reassignment."""
         response = pb.ListPartitionReassignmentsResponse()
@@ -245,10 +231,10 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
 
     # The data directory of this node.
 
-    async def DescribeLogDirs(self, request: pb.DescribeLogDirsRequest, context: Context) -> pb.DescribeLogDirsResponse:
+    async def DescribeLogDirs(self, request: pb.DescribeLogDirsRequest, call: Call) -> pb.DescribeLogDirsResponse:
         """Describe this node's data directory with its replicas and stray logs."""
         replicas = self._log_dir.replicas(frozenset(request.topics) or None)
-        may_see_stores = self._may_see_stores(context)
+        may_see_stores = self._may_see_stores(call)
 
         def describe(partition: Partition) -> pb.ReplicaLog:
             obstacle = self._backups.storage.obstacle(partition)
@@ -266,7 +252,7 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             reached_share_limits=self._reached_share_limits(),
         )
 
-    async def Scrub(self, request: pb.ScrubRequest, _context: Context) -> pb.ScrubResponse:
+    async def Scrub(self, request: pb.ScrubRequest, _call: Call) -> pb.ScrubResponse:
         """Start a scrub of this node's logs, or describe it."""
         scrub = self._log_dir.scrub
         if request.start:
@@ -278,37 +264,33 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             skipped_logs=scrub.position.skipped_logs,
         )
 
-    async def AcceptLoss(self, request: pb.AcceptLossRequest, context: Context) -> pb.AcceptLossResponse:
+    async def AcceptLoss(self, request: pb.AcceptLossRequest, call: Call) -> pb.AcceptLossResponse:
         """Give up damaged records of which no replica has an intact copy."""
         offsets = range(request.first_offset, request.last_offset + 1)
-        await or_abort(
-            self._log_dir.accept_loss(self._caller(context), request.topic, request.partition, offsets), context
-        )
+        await self._log_dir.accept_loss(call.caller, request.topic, request.partition, offsets)
         return pb.AcceptLossResponse()
 
-    async def ReadStrayLog(self, request: pb.ReadStrayLogRequest, context: Context) -> pb.ReadStrayLogResponse:
+    async def ReadStrayLog(self, request: pb.ReadStrayLogRequest, _call: Call) -> pb.ReadStrayLogResponse:
         """Return record batches of a stray log."""
         reading = self._log_dir.read_stray_log(request.folder, request.offset)
-        return pb.ReadStrayLogResponse(batches=await or_abort(reading, context))
+        return pb.ReadStrayLogResponse(batches=await reading)
 
-    async def DeleteStrayLog(self, request: pb.DeleteStrayLogRequest, context: Context) -> pb.DeleteStrayLogResponse:
+    async def DeleteStrayLog(self, request: pb.DeleteStrayLogRequest, call: Call) -> pb.DeleteStrayLogResponse:
         """Delete a stray log with its records."""
-        await or_abort(self._log_dir.delete_stray_log(self._caller(context), request.folder), context)
+        await self._log_dir.delete_stray_log(call.caller, request.folder)
         return pb.DeleteStrayLogResponse()
 
     # The metadata quorum and its nodes.
 
-    async def UnregisterBroker(
-        self, request: pb.UnregisterBrokerRequest, context: Context
-    ) -> pb.UnregisterBrokerResponse:
+    async def UnregisterBroker(self, request: pb.UnregisterBrokerRequest, call: Call) -> pb.UnregisterBrokerResponse:
         """Remove a broker from the cluster's metadata."""
         change = requests.UnregisterBrokerRequest(node_id=request.node_id)
-        await self._change(change, replies.Done, context)
+        await self._change(change, replies.Done, call)
         return pb.UnregisterBrokerResponse()
 
-    async def DescribeQuorum(self, _request: pb.DescribeQuorumRequest, context: Context) -> pb.DescribeQuorumResponse:
+    async def DescribeQuorum(self, _request: pb.DescribeQuorumRequest, _call: Call) -> pb.DescribeQuorumResponse:
         """Return the quorum's state from its leader, or from this node if there is no leader."""
-        quorum = await or_abort(self._quorum.describe(), context)
+        quorum = await self._quorum.describe()
         return pb.DescribeQuorumResponse(
             leader_id=quorum.leader_id,
             term=quorum.term,
@@ -332,41 +314,39 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             ],
         )
 
-    async def AddVoter(self, request: pb.AddVoterRequest, context: Context) -> pb.AddVoterResponse:
+    async def AddVoter(self, request: pb.AddVoterRequest, _call: Call) -> pb.AddVoterResponse:
         """Add a node to the quorum's voters."""
-        await or_abort(self._quorum.add(request.node_id), context)
+        await self._quorum.add(request.node_id)
         return pb.AddVoterResponse()
 
-    async def RemoveVoter(self, request: pb.RemoveVoterRequest, context: Context) -> pb.RemoveVoterResponse:
+    async def RemoveVoter(self, request: pb.RemoveVoterRequest, _call: Call) -> pb.RemoveVoterResponse:
         """Remove a node from the quorum's voters."""
-        await or_abort(self._quorum.remove(request.node_id), context)
+        await self._quorum.remove(request.node_id)
         return pb.RemoveVoterResponse()
 
     async def TransferLeadership(
-        self, request: pb.TransferLeadershipRequest, context: Context
+        self, request: pb.TransferLeadershipRequest, _call: Call
     ) -> pb.TransferLeadershipResponse:
         """Transfer the quorum's leadership to another voter."""
-        leader = await or_abort(self._quorum.transfer(request.node_id), context)
+        leader = await self._quorum.transfer(request.node_id)
         return pb.TransferLeadershipResponse(leader_id=leader)
 
-    async def CheckSafeToStop(self, request: pb.CheckSafeToStopRequest, context: Context) -> pb.CheckSafeToStopResponse:
+    async def CheckSafeToStop(self, request: pb.CheckSafeToStopRequest, call: Call) -> pb.CheckSafeToStopResponse:
         """Return what a node would wait for before it stops."""
-        reply = await self._change(requests.CheckSafeToStop(node_id=request.node_id), replies.StopChecked, context)
+        reply = await self._change(requests.CheckSafeToStop(node_id=request.node_id), replies.StopChecked, call)
         return pb.CheckSafeToStopResponse(obstacle=reply.obstacle)
 
     async def UpdateMetadataLevel(
-        self, request: pb.UpdateMetadataLevelRequest, context: Context
+        self, request: pb.UpdateMetadataLevelRequest, call: Call
     ) -> pb.UpdateMetadataLevelResponse:
         """Raise the cluster's metadata level."""
         change = requests.UpdateMetadataLevel(level=request.level)
-        reply = await self._change(change, replies.MetadataLevelUpdated, context)
+        reply = await self._change(change, replies.MetadataLevelUpdated, call)
         return pb.UpdateMetadataLevelResponse(level=reply.level)
 
     # Settings and client quotas.
 
-    async def DescribeConfigs(
-        self, request: pb.DescribeConfigsRequest, _context: Context
-    ) -> pb.DescribeConfigsResponse:
+    async def DescribeConfigs(self, request: pb.DescribeConfigsRequest, _call: Call) -> pb.DescribeConfigsResponse:
         """Describe the settings of resources with their sources."""
         response = pb.DescribeConfigsResponse()
         await self._admin.refresh_topics(
@@ -378,53 +358,41 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             await asyncio.sleep(0)
         return response
 
-    async def AlterConfigs(self, request: pb.AlterConfigsRequest, context: Context) -> pb.AlterConfigsResponse:
+    async def AlterConfigs(self, request: pb.AlterConfigsRequest, call: Call) -> pb.AlterConfigsResponse:
         """Change settings, with a separate result for each resource."""
-        try:
-            changes = await map_in_pieces(request.changes, configs.config_change)
-        except OttlaError as error:
-            await abort(context, error)
+        changes = await map_in_pieces(request.changes, configs.config_change)
         change = requests.AlterConfigs(changes=tuple(changes), validate_only=request.validate_only)
-        reply = await self._change(change, replies.ConfigsAltered, context)
+        reply = await self._change(change, replies.ConfigsAltered, call)
         outcomes = zip(request.changes, reply.changes, strict=True)
         return pb.AlterConfigsResponse(resources=await map_in_pieces(outcomes, configs.altered_configs))
 
     async def ListConfigResources(
-        self, request: pb.ListConfigResourcesRequest, context: Context
+        self, request: pb.ListConfigResourcesRequest, _call: Call
     ) -> pb.ListConfigResourcesResponse:
         """List the configurable resources of the requested types."""
-        try:
-            resources = [
-                pb.ConfigResource(type=kind, name=name)
-                for kind in dict.fromkeys(request.types)
-                for name in self._admin.config_resources(configs.resource_kind(kind))
-            ]
-        except OttlaError as error:
-            await abort(context, error)
+        resources = [
+            pb.ConfigResource(type=kind, name=name)
+            for kind in dict.fromkeys(request.types)
+            for name in self._admin.config_resources(configs.resource_kind(kind))
+        ]
         return pb.ListConfigResourcesResponse(resources=resources)
 
     async def DescribeClientQuotas(
-        self, request: pb.DescribeClientQuotasRequest, context: Context
+        self, request: pb.DescribeClientQuotasRequest, _call: Call
     ) -> pb.DescribeClientQuotasResponse:
         """Describe the quotas that match a filter."""
-        try:
-            components = await map_in_pieces(request.components, configs.quota_filter)
-            quotas = self._quotas.describe(components, strict=request.strict)
-        except OttlaError as error:
-            await abort(context, error)
+        components = await map_in_pieces(request.components, configs.quota_filter)
+        quotas = self._quotas.describe(components, strict=request.strict)
         return pb.DescribeClientQuotasResponse(quotas=await map_in_pieces(quotas.items(), configs.quota_message))
 
-    async def AlterClientQuotas(
-        self, request: pb.AlterClientQuotasRequest, context: Context
-    ) -> pb.AlterClientQuotasResponse:
+    async def AlterClientQuotas(self, request: pb.AlterClientQuotasRequest, call: Call) -> pb.AlterClientQuotasResponse:
         """Change client quotas, with a separate result for each entity."""
-        work = self._quotas.alter(
-            self._caller(context),
+        outcomes = await self._quotas.alter(
+            call.caller,
             await map_in_pieces(request.changes, configs.quota_alteration),
             validate_only=request.validate_only,
-            time_left_s=context.time_remaining(),
+            time_left_s=call.time_remaining(),
         )
-        outcomes = await or_abort(work, context)
         changed = zip(request.changes, outcomes, strict=True)
         return pb.AlterClientQuotasResponse(quotas=await map_in_pieces(changed, configs.altered_quota))
 
@@ -437,44 +405,35 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
 
     # ACLs and users.
 
-    async def DescribeAcls(self, request: pb.DescribeAclsRequest, context: Context) -> pb.DescribeAclsResponse:
+    async def DescribeAcls(self, request: pb.DescribeAclsRequest, _call: Call) -> pb.DescribeAclsResponse:
         """List the ACLs that match a filter."""
         response, yield_budget = pb.DescribeAclsResponse(), YieldBudget()
-        for acl in await or_abort(self._acls.describe_acls(access.acl_filter(request.filter)), context):
+        for acl in await self._acls.describe_acls(access.acl_filter(request.filter)):
             await yield_budget.pause()
             response.acls.append(access.acl_message(acl))
         return response
 
-    async def CreateAcls(self, request: pb.CreateAclsRequest, context: Context) -> pb.CreateAclsResponse:
+    async def CreateAcls(self, request: pb.CreateAclsRequest, call: Call) -> pb.CreateAclsResponse:
         """Create ACLs; none if one of them is invalid."""
-        try:
-            self._acls.require_authorizer()
-            acls = await map_in_pieces(request.acls, access.new_acl)
-            await self._acls.create_acls(self._caller(context), acls, context.time_remaining())
-        except OttlaError as error:
-            await abort(context, error)
+        self._acls.require_authorizer()
+        acls = await map_in_pieces(request.acls, access.new_acl)
+        await self._acls.create_acls(call.caller, acls, call.time_remaining())
         return pb.CreateAclsResponse()
 
-    async def DeleteAcls(self, request: pb.DeleteAclsRequest, context: Context) -> pb.DeleteAclsResponse:
+    async def DeleteAcls(self, request: pb.DeleteAclsRequest, call: Call) -> pb.DeleteAclsResponse:
         """Delete the ACLs that match any of the filters; none if one of these is invalid."""
-        try:
-            filters = await map_in_pieces(request.filters, access.checked_filter)
-            deleted = await self._acls.delete_acls(self._caller(context), filters, context.time_remaining())
-        except OttlaError as error:
-            await abort(context, error)
+        filters = await map_in_pieces(request.filters, access.checked_filter)
+        deleted = await self._acls.delete_acls(call.caller, filters, call.time_remaining())
         response, yield_budget = pb.DeleteAclsResponse(), YieldBudget()
         for acl in dict.fromkeys(acl for acls in deleted for acl in acls):
             await yield_budget.pause()
             response.acls.append(access.acl_message(acl))
         return response
 
-    async def ExplainAccess(self, request: pb.ExplainAccessRequest, context: Context) -> pb.ExplainAccessResponse:
+    async def ExplainAccess(self, request: pb.ExplainAccessRequest, _call: Call) -> pb.ExplainAccessResponse:
         """Return whether this node allows an operation, and why."""
-        try:
-            self._acls.require_authorizer()
-            decision, related = await self._acls.explain_access(access.question(request))
-        except OttlaError as error:
-            await abort(context, error)
+        self._acls.require_authorizer()
+        decision, related = await self._acls.explain_access(access.question(request))
         return pb.ExplainAccessResponse(
             allowed=decision.allowed,
             reason=decision.reason,
@@ -483,14 +442,14 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
         )
 
     async def DescribeUserScramCredentials(
-        self, request: pb.DescribeUserScramCredentialsRequest, context: Context
+        self, request: pb.DescribeUserScramCredentialsRequest, _call: Call
     ) -> pb.DescribeUserScramCredentialsResponse:
         """List users with their mechanisms."""
-        users = await or_abort(self._users.describe_users(request.users), context)
+        users = await self._users.describe_users(request.users)
         return pb.DescribeUserScramCredentialsResponse(users=await map_in_pieces(users, access.user_message))
 
     async def AlterUserScramCredentials(
-        self, request: pb.AlterUserScramCredentialsRequest, context: Context
+        self, request: pb.AlterUserScramCredentialsRequest, call: Call
     ) -> pb.AlterUserScramCredentialsResponse:
         """Set and delete credentials, with a separate result for each user."""
         credentials = [RequestedCredential(deletion.user, deletion.mechanism) for deletion in request.deletions]
@@ -500,30 +459,27 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
                 upsertion.user, upsertion.mechanism, upsertion.iterations, upsertion.salt, upsertion.salted_password
             ),
         )
-        altering = self._users.alter_users(self._caller(context), credentials, context.time_remaining())
-        outcomes = await or_abort(altering, context)
+        outcomes = await self._users.alter_users(call.caller, credentials, call.time_remaining())
         return pb.AlterUserScramCredentialsResponse(
             users=[pb.AlteredScramUser(name=name, error=of_refusal(refusal)) for name, refusal in outcomes.items()]
         )
 
     # Transactions.
 
-    async def ListTransactions(
-        self, _request: pb.ListTransactionsRequest, context: Context
-    ) -> pb.ListTransactionsResponse:
+    async def ListTransactions(self, _request: pb.ListTransactionsRequest, call: Call) -> pb.ListTransactionsResponse:
         """List the transactional ids that this node coordinates."""
-        listed = await or_abort(self._transactions.ids.list_transactions(self._caller(context)), context)
+        listed = await self._transactions.ids.list_transactions(call.caller)
         response = pb.ListTransactionsResponse()
         async for name, metadata in in_slices(listed.items()):
             response.transactions.append(self._transaction_message(name, metadata))
         return response
 
     async def DescribeTransaction(
-        self, request: pb.DescribeTransactionRequest, context: Context
+        self, request: pb.DescribeTransactionRequest, call: Call
     ) -> pb.DescribeTransactionResponse:
         """Describe a transactional id with the partitions of its open transaction."""
         name = request.transactional_id
-        metadata = await or_abort(self._transactions.ids.describe_transaction(self._caller(context), name), context)
+        metadata = await self._transactions.ids.describe_transaction(call.caller, name)
         response = pb.DescribeTransactionResponse(transaction=self._transaction_message(name, metadata))
         async for topic, index in in_slices(metadata.partitions):
             response.transaction.partitions.add(topic=topic, partition=index)
@@ -540,49 +496,47 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             age_ms=metadata.age_ms(self._transactions.clock.wall_ms()),
         )
 
-    async def AbortTransaction(
-        self, request: pb.AbortTransactionRequest, context: Context
-    ) -> pb.AbortTransactionResponse:
+    async def AbortTransaction(self, request: pb.AbortTransactionRequest, call: Call) -> pb.AbortTransactionResponse:
         """Abort a transaction through its coordinator."""
         producer = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
         abort = AbortTransaction(request.transactional_id, producer, request.start_ms)
-        await or_abort(self._transactions.ids.abort_transaction(self._caller(context), abort), context)
+        await self._transactions.ids.abort_transaction(call.caller, abort)
         return pb.AbortTransactionResponse()
 
     async def FindHangingTransactions(
-        self, _request: pb.FindHangingTransactionsRequest, context: Context
+        self, _request: pb.FindHangingTransactionsRequest, call: Call
     ) -> pb.FindHangingTransactionsResponse:
         """Check the partitions that this node leads."""
-        hanging = await or_abort(self._transactions.partitions.find_hanging(self._caller(context)), context)
+        hanging = await self._transactions.partitions.find_hanging(call.caller)
         return pb.FindHangingTransactionsResponse(
             transactions=[_open(transaction) async for transaction in in_slices(hanging)]
         )
 
     async def AbortHangingTransaction(
-        self, request: pb.AbortHangingTransactionRequest, context: Context
+        self, request: pb.AbortHangingTransactionRequest, call: Call
     ) -> pb.AbortHangingTransactionResponse:
         """Abort a hanging transaction in a partition that this node leads."""
         position = request.topic, request.partition, request.start_offset
-        await or_abort(self._transactions.partitions.abort_if_hanging(self._caller(context), *position), context)
+        await self._transactions.partitions.abort_if_hanging(call.caller, *position)
         return pb.AbortHangingTransactionResponse()
 
     async def DescribeGroupPositions(
-        self, request: pb.DescribeGroupPositionsRequest, context: Context
+        self, request: pb.DescribeGroupPositionsRequest, call: Call
     ) -> pb.DescribeGroupPositionsResponse:
         """Tell what follows a group's offsets."""
         offsets = {
             (position.topic, position.partition): position.offset async for position in in_slices(request.positions)
         }
-        describing = self._transactions.partitions.describe_positions(self._caller(context), request.group_id, offsets)
+        describing = self._transactions.partitions.describe_positions(call.caller, request.group_id, offsets)
         response = pb.DescribeGroupPositionsResponse()
-        async for (topic, index), (offset, transaction) in in_slices((await or_abort(describing, context)).items()):
+        async for (topic, index), (offset, transaction) in in_slices((await describing).items()):
             waits_for = None if transaction is None else _open(transaction)
             response.positions.add(topic=topic, partition=index, next_record_offset=offset, waits_for=waits_for)
         return response
 
     # Backups and restores.
 
-    async def DescribeBackup(self, _request: pb.DescribeBackupRequest, context: Context) -> pb.DescribeBackupResponse:
+    async def DescribeBackup(self, _request: pb.DescribeBackupRequest, call: Call) -> pb.DescribeBackupResponse:
         """Return the state of the backup. Unless it is stale, it includes every restore that has been answered."""
         is_current = await self._admin.catch_up()
         status = await self._backups.storage.status()
@@ -608,7 +562,7 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
         if (more := len(losses or status.losses) - PROBLEMS_MAX) > 0:
             problems.append(f"there are {more} more losses")
         problems += await self._backups.storage.problems()
-        if self._may_see_stores(context):
+        if self._may_see_stores(call):
             response.url = status.url
             response.sources.extend(status.sources)
             response.store_only_topics.extend(store_only[:TOPICS_MAX])
@@ -618,30 +572,26 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             response.problems.append("the backup has problems, which a client with ALTER on the cluster can see")
         return response
 
-    async def AcceptRemoteLoss(
-        self, request: pb.AcceptRemoteLossRequest, context: Context
-    ) -> pb.AcceptRemoteLossResponse:
+    async def AcceptRemoteLoss(self, request: pb.AcceptRemoteLossRequest, call: Call) -> pb.AcceptRemoteLossResponse:
         """Give up records that are lost in the store."""
-        await or_abort(self._admin.confirm_acls(), context)
+        await self._admin.confirm_acls()
         await self._admin.catch_up()
         loss, storage = request.loss, self._backups.storage
-        identity = TopicIdPartition(await _topic_id(context, loss.topic_id), loss.partition)
+        identity = TopicIdPartition(_topic_id(loss.topic_id), loss.partition)
         offsets = range(loss.first_offset, loss.last_offset + 1) if loss.HasField("first_offset") else None
-        accepted = await or_abort(storage.accept_loss(identity, offsets), context)
+        accepted = await storage.accept_loss(identity, offsets)
         extent = f"{loss.first_offset}-{loss.last_offset}" if offsets else "unknown"
         resource = f"remote records:{accepted.topic}-{loss.partition}:{extent}"
-        storage.on_audit_event.run(
-            AuditEvent.of_caller(AuditKind.RECORDS_DELETED, self._caller(context), resource=resource)
-        )
+        storage.on_audit_event.run(AuditEvent.of_caller(AuditKind.RECORDS_DELETED, call.caller, resource=resource))
         return pb.AcceptRemoteLossResponse()
 
     async def ListRestorePoints(
-        self, request: pb.ListRestorePointsRequest, context: Context
+        self, request: pb.ListRestorePointsRequest, _call: Call
     ) -> pb.ListRestorePointsResponse:
         """List the newest restore points in a store."""
-        url = await self._checked_url(context, request.url, request.topic)
+        url = await self._checked_url(request.url, request.topic)
         catalog = self._backups.storage.runtime.catalog
-        stored = await or_abort(catalog.restore_points(url), context)
+        stored = await catalog.restore_points(url)
         points = [
             point
             async for point in in_slices(stored)
@@ -649,54 +599,54 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             and (not request.HasField("at_ms") or point.time_ms <= request.at_ms)
         ]
         if request.topic:
-            topics, errors = await or_abort(catalog.topics_named(url, points, request.topic), context)
+            topics, errors = await catalog.topics_named(url, points, request.topic)
             if errors:
                 error = next(iter(errors.values()))
-                await abort(context, InvalidRequestError(f"{error}: delete this object, or give a time with --at"))
+                raise InvalidRequestError(f"{error}: delete this object, or give a time with --at")
             listed = [
                 _restore_point(point._replace(topics=1, partitions=topic.partitions, size_bytes=topic.size_bytes))
                 for point, topic in topics.items()
             ]
             for message, point, topic in zip(listed, topics, topics.values(), strict=True):
                 message.key, message.topic_id = point.key, str(topic.topic_id)
-                message.damaged = bool(await or_abort(catalog.known_losses(url, point, request.topic), context))
+                message.damaged = bool(await catalog.known_losses(url, point, request.topic))
             return pb.ListRestorePointsResponse(restore_points=listed)
         damaged = set[RestorePoint]()
         for _, of_cluster in groupby(points[-ENTRIES_MAX:], key=lambda point: point.cluster_id):
-            damaged |= await or_abort(catalog.damaged_points(url, list(of_cluster)), context)
+            damaged |= await catalog.damaged_points(url, list(of_cluster))
         newest = [_restore_point(point, damaged=point in damaged) async for point in in_slices(points[-ENTRIES_MAX:])]
         return pb.ListRestorePointsResponse(restore_points=newest, omitted=len(points) - len(newest))
 
     async def CreateRestorePoint(
-        self, _request: pb.CreateRestorePointRequest, context: Context
+        self, _request: pb.CreateRestorePointRequest, call: Call
     ) -> pb.CreateRestorePointResponse:
         """Write a restore point now."""
-        await or_abort(self._admin.confirm_acls(), context)
+        await self._admin.confirm_acls()
         await self._admin.catch_up()
         try:
-            reply = await self._backups.storage.create_restore_point(_timeout_s(context))
+            reply = await self._backups.storage.create_restore_point(_timeout_s(call))
         except OttlaError as error:
             return pb.CreateRestorePointResponse(error=to_proto(error))
         return pb.CreateRestorePointResponse(restore_point=_replied_point(reply))
 
     async def VerifyRestorePoint(
-        self, request: pb.VerifyRestorePointRequest, context: Context
+        self, request: pb.VerifyRestorePointRequest, _call: Call
     ) -> pb.VerifyRestorePointResponse:
         """Read the next part of a restore point back."""
-        url = await self._checked_url(context, request.url, request.key)
+        url = await self._checked_url(request.url, request.key)
         position = request.position.partitions, request.position.offset
-        part = await or_abort(self._backups.storage.runtime.verifier.verify(url, request.key, position), context)
+        part = await self._backups.storage.runtime.verifier.verify(url, request.key, position)
         response = pb.VerifyRestorePointResponse(size_bytes=part.size_bytes, problems=part.problems)
         if part.position is not None:
             response.position.partitions, response.position.offset = part.position
         return response
 
-    async def Restore(self, request: pb.RestoreRequest, context: Context) -> pb.RestoreResponse:
+    async def Restore(self, request: pb.RestoreRequest, call: Call) -> pb.RestoreResponse:
         """Restore the metadata of a cluster or of one topic."""
         topic, new_name, storage = request.topic, request.new_name, self._backups.storage
-        url = await self._checked_url(context, request.url, request.cluster_id, topic, new_name)
+        url = await self._checked_url(request.url, request.cluster_id, topic, new_name)
         at_ms = request.at_ms if request.HasField("at_ms") else None
-        topic_id = await _topic_id(context, request.topic_id) if request.topic_id else None
+        topic_id = _topic_id(request.topic_id) if request.topic_id else None
         partial = request.partial if request.HasField("partial") else None
         restore = Restore(
             request.url,
@@ -709,12 +659,12 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
             partial,
             request.keep_in_store,
         )
-        caller, resource = self._caller(context), f"topic:{new_name or topic}" if topic else "cluster:"
+        caller, resource = call.caller, f"topic:{new_name or topic}" if topic else "cluster:"
         origin = f"{topic or 'everything'} from {url}"
         # A restore that fails or is cancelled may have been carried out in part.
         detail = UNCONFIRMED + origin
         try:
-            reply = await or_abort(storage.restore(restore, _timeout_s(context)), context)
+            reply = await storage.restore(restore, _timeout_s(call))
             assert reply.restore_point is not None
             detail = f"{origin}/{reply.restore_point.key}"
         finally:
@@ -724,21 +674,18 @@ class GrpcAdmin(admin_pb2_grpc.AdminServiceServicer):
         await self._admin.catch_up()
         return pb.RestoreResponse(restore_point=_replied_point(reply), notes=reply.notes)
 
-    async def _checked_url(self, context: Context, url: str, *names: str) -> str:
-        """Return the store of a request. End the call if the request is invalid or the caller's right is in doubt."""
+    async def _checked_url(self, url: str, *names: str) -> str:
+        """Return the store of a request. Raises OttlaError if it is invalid or the caller's right is in doubt."""
         # Errors repeat names, and must fit into a call's trailers.
         if (length := max(map(len, names), default=0)) > MAX_NAME_LENGTH:
             reason = f"a name in the request has {length} characters: the maximum is {MAX_NAME_LENGTH}"
-            await abort(context, InvalidRequestError(reason))
-        try:
-            await self._admin.confirm_acls()
-            return self._backups.storage.runtime.catalog.checked_url(url)
-        except OttlaError as error:
-            await abort(context, error)
+            raise InvalidRequestError(reason)
+        await self._admin.confirm_acls()
+        return self._backups.storage.runtime.catalog.checked_url(url)
 
-    def _may_see_stores(self, context: Context) -> bool:
+    def _may_see_stores(self, call: Call) -> bool:
         """Return whether the caller may see URLs, and errors that name objects and topics."""
-        return self._backups.authorizer.allows(self._caller(context), STORE_CHANGE, *THE_CLUSTER)
+        return self._backups.authorizer.allows(call.caller, STORE_CHANGE, *THE_CLUSTER)
 
 
 def _new_topic(topic: pb.NewTopic) -> requests.NewTopic:
@@ -845,9 +792,9 @@ def _open(transaction: OpenTransaction) -> pb.OpenTransaction:
     )
 
 
-def _timeout_s(context: Context) -> float:
+def _timeout_s(call: Call) -> float:
     """Stay below the caller's timeout, so that it still receives the reason for a failure."""
-    left_s = min(context.time_remaining() or DEFAULT_TIMEOUT_S, MAX_TIMEOUT_S)
+    left_s = min(call.time_remaining() or DEFAULT_TIMEOUT_S, MAX_TIMEOUT_S)
     return max(left_s - RESPONSE_RESERVE_S, left_s / 2)
 
 
@@ -878,8 +825,8 @@ def _remote_loss(loss: PartitionLoss) -> pb.RemoteLoss:
     return message
 
 
-async def _topic_id(context: Context, text: str) -> UUID:
+def _topic_id(text: str) -> UUID:
     try:
         return UUID(text)
     except ValueError:
-        await abort(context, InvalidRequestError(f"{text[:50]!r} is not a topic id: take one from the list"))
+        raise InvalidRequestError(f"{text[:50]!r} is not a topic id: take one from the list") from None

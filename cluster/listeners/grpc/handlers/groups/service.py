@@ -4,8 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Iterable
 from typing import Any, Protocol
 
-import grpc.aio
-
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.groups.errors import GroupIdNotFoundError
@@ -14,8 +12,8 @@ from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.views import ConsumerGroupView
-from ottla.cluster.listeners.grpc.caller import caller_of
-from ottla.cluster.listeners.grpc.errors import of_code, or_abort, to_proto
+from ottla.cluster.listeners.grpc.calls import Call, Stream
+from ottla.cluster.listeners.grpc.errors import of_code, to_proto
 from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
     described_consumer,
     heartbeat_request,
@@ -36,7 +34,7 @@ from ottla.cluster.services.shares.groups import ShareGroupService
 from ottla.cluster.services.transactions.service import TransactionService
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
-from ottla.v1 import common_pb2, groups_pb2_grpc
+from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb
 from ottla.wire.messages.leave_group import LeaveGroupRequest, MemberIdentity, MemberResponse
 from ottla.wire.messages.offset_commit import (
@@ -45,7 +43,6 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 
-Context = grpc.aio.ServicerContext[Any, Any]
 DEFAULT_CLIENT_ID = "ottla"
 KEPT_TOPICS_S = 5.0
 """How long DeleteGroups waits for the deletion of retry logs, which continues afterwards."""
@@ -57,7 +54,7 @@ class _Static(Protocol):
     def HasField(self, field_name: Any, /) -> bool: ...
 
 
-class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
+class GrpcGroups:
     """The group service of one listener. It reads the addresses of nodes from `metadata`."""
 
     def __init__(
@@ -76,20 +73,17 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         self._transactions = transactions
         self._metadata = metadata
 
-    def _caller(self, context: Context) -> Caller:
-        return caller_of(context, self._listener)
-
-    async def FindCoordinator(self, request: pb.FindCoordinatorRequest, context: Context) -> pb.FindCoordinatorResponse:
+    async def FindCoordinator(self, request: pb.FindCoordinatorRequest, call: Call) -> pb.FindCoordinatorResponse:
         """Return the node id and address of the coordinator of each group and transactional id."""
         response = pb.FindCoordinatorResponse()
         yield_budget = YieldBudget()
         for group_id in request.group_ids:
             await yield_budget.pause()
-            lookup = self._location.coordinator(self._caller(context), group_id)
+            lookup = self._location.coordinator(call.caller, group_id)
             await self._set_coordinator(response.coordinators.add(group_id=group_id), lookup)
         for transactional_id in request.transactional_ids:
             await yield_budget.pause()
-            lookup = self._transactions.coordinator(self._caller(context), transactional_id)
+            lookup = self._transactions.coordinator(call.caller, transactional_id)
             await self._set_coordinator(response.coordinators.add(transactional_id=transactional_id), lookup)
         response.stale = self._metadata.stale
         return response
@@ -103,10 +97,10 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             result.host, result.port = broker_address(self._metadata.image, result.node_id, self._listener)
 
     async def ConsumerGroupHeartbeat(
-        self, request: pb.ConsumerGroupHeartbeatRequest, context: Context
+        self, request: pb.ConsumerGroupHeartbeatRequest, call: Call
     ) -> pb.ConsumerGroupHeartbeatResponse:
         """Pass a member's heartbeat to the coordinator and return the member's assignment."""
-        caller = self._caller(context)
+        caller = call.caller
         member = MemberClient(
             request.client_id or DEFAULT_CLIENT_ID,
             f"/{caller.host}",
@@ -121,22 +115,24 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             return pb.ConsumerGroupHeartbeatResponse(error=to_proto(error))
         return heartbeat_response(kafka_response, self._metadata.image)
 
-    async def WatchMember(self, request: pb.WatchMemberRequest, context: Context) -> None:  # type: ignore[override]
+    async def WatchMember(
+        self, request: pb.WatchMemberRequest, stream: Stream[pb.WatchMemberRequest, pb.WatchMemberResponse]
+    ) -> None:
         """Ask the member for a heartbeat whenever its assignment changes, and detect its disconnection."""
 
         async def call() -> None:
-            await context.write(pb.WatchMemberResponse())
+            await stream.write(pb.WatchMemberResponse())
 
         group_id, member_id = request.group_id, request.member_id
         try:
-            await self._groups.watch_member(self._caller(context), group_id, member_id, call)
+            await self._groups.watch_member(stream.caller, group_id, member_id, call)
         except OttlaError as error:
-            await context.write(pb.WatchMemberResponse(error=to_proto(error)))
+            await stream.write(pb.WatchMemberResponse(error=to_proto(error)))
         except asyncio.CancelledError:
             self._groups.absent(Disconnection(group_id, member_id, None))
             raise
 
-    async def LeaveGroup(self, request: pb.LeaveGroupRequest, context: Context) -> pb.LeaveGroupResponse:
+    async def LeaveGroup(self, request: pb.LeaveGroupRequest, call: Call) -> pb.LeaveGroupResponse:
         """Remove members from a group."""
         if not request.members:
             return pb.LeaveGroupResponse()
@@ -146,7 +142,7 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         try:
             if self._shares.is_share_group(request.group_id):
                 raise GroupIdNotFoundError(f"{request.group_id} is a share group: stop a member to remove it")
-            kafka_response = await self._groups.leave(self._caller(context), kafka_request)
+            kafka_response = await self._groups.leave(call.caller, kafka_request)
         except OttlaError as error:
             return pb.LeaveGroupResponse(error=to_proto(error))
         return pb.LeaveGroupResponse(
@@ -154,9 +150,9 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             members=await map_in_pieces(kafka_response.members, _left),
         )
 
-    async def CommitOffsets(self, request: pb.CommitOffsetsRequest, context: Context) -> pb.CommitOffsetsResponse:
+    async def CommitOffsets(self, request: pb.CommitOffsetsRequest, call: Call) -> pb.CommitOffsetsResponse:
         """Commit offsets and return the outcome for each partition."""
-        return await or_abort(self._commit(self._caller(context), request), context)
+        return await self._commit(call.caller, request)
 
     async def _commit(self, caller: Caller, request: pb.CommitOffsetsRequest) -> pb.CommitOffsetsResponse:
         is_reset = request.allow_share_group and not (request.HasField("member_epoch") or request.HasField("producer"))
@@ -196,24 +192,24 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
                 )
         return response
 
-    async def FetchOffsets(self, request: pb.FetchOffsetsRequest, context: Context) -> pb.FetchOffsetsResponse:
+    async def FetchOffsets(self, request: pb.FetchOffsetsRequest, call: Call) -> pb.FetchOffsetsResponse:
         """Return the committed offsets of a group."""
         partitions = None if request.all else await map_in_pieces(request.partitions, _partition)
         await self._groups.confirm_coordinators()
         try:
             if request.allow_share_group and self._shares.is_share_group(request.group_id):
-                return await fetch_start_offsets(self._shares, self._caller(context), request.group_id, partitions)
+                return await fetch_start_offsets(self._shares, call.caller, request.group_id, partitions)
             offsets = self._groups.positions(
-                self._caller(context), request.group_id, partitions, require_stable=request.require_stable
+                call.caller, request.group_id, partitions, require_stable=request.require_stable
             )
             check_stable(request.group_id, offsets)
         except OttlaError as error:
             return pb.FetchOffsetsResponse(error=to_proto(error))
         return pb.FetchOffsetsResponse(offsets=await map_in_pieces(offsets.items(), _committed))
 
-    async def DeleteOffsets(self, request: pb.DeleteOffsetsRequest, context: Context) -> pb.DeleteOffsetsResponse:
+    async def DeleteOffsets(self, request: pb.DeleteOffsetsRequest, call: Call) -> pb.DeleteOffsetsResponse:
         """Delete committed offsets and return the outcome for each partition."""
-        caller, partitions = self._caller(context), await map_in_pieces(request.partitions, _partition)
+        caller, partitions = call.caller, await map_in_pieces(request.partitions, _partition)
         try:
             if self._shares.is_share_group(request.group_id):
                 outcome = await delete_start_offsets(self._shares, caller, request.group_id, partitions)
@@ -223,7 +219,7 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             return pb.DeleteOffsetsResponse(error=to_proto(error))
         return pb.DeleteOffsetsResponse(offsets=await map_in_pieces(outcome.items(), _deleted))
 
-    async def ListGroups(self, request: pb.ListGroupsRequest, _context: Context) -> pb.ListGroupsResponse:
+    async def ListGroups(self, request: pb.ListGroupsRequest, _call: Call) -> pb.ListGroupsResponse:
         """List the groups that this node coordinates, filtered by state and type."""
         try:
             groups = self._groups.list_all()
@@ -241,14 +237,14 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             ]
         )
 
-    async def DescribeGroups(self, request: pb.DescribeGroupsRequest, context: Context) -> pb.DescribeGroupsResponse:
+    async def DescribeGroups(self, request: pb.DescribeGroupsRequest, call: Call) -> pb.DescribeGroupsResponse:
         """Describe groups with their members and assignments."""
         response = pb.DescribeGroupsResponse()
         yield_budget = YieldBudget()
         for group_id in request.group_ids:
             await yield_budget.pause()
             try:
-                response.groups.append(await self._describe(self._caller(context), group_id))
+                response.groups.append(await self._describe(call.caller, group_id))
             except OttlaError as error:
                 response.groups.add(group_id=group_id, error=to_proto(error))
         return response
@@ -265,9 +261,9 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             else _described(group)
         )
 
-    async def DeleteGroups(self, request: pb.DeleteGroupsRequest, context: Context) -> pb.DeleteGroupsResponse:
+    async def DeleteGroups(self, request: pb.DeleteGroupsRequest, call: Call) -> pb.DeleteGroupsResponse:
         """Delete groups together with their offsets, and name their topics that stay."""
-        loop, time_left_s = asyncio.get_running_loop(), context.time_remaining()
+        loop, time_left_s = asyncio.get_running_loop(), call.time_remaining()
         deadline_s = loop.time() + (KEPT_TOPICS_S if time_left_s is None else min(KEPT_TOPICS_S, time_left_s / 2))
         response = pb.DeleteGroupsResponse()
         yield_budget = YieldBudget()
@@ -275,14 +271,14 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             await yield_budget.pause()
             error = None
             try:
-                await self._groups.delete(self._caller(context), group_id)
+                await self._groups.delete(call.caller, group_id)
             except OttlaError as refusal:
                 error = to_proto(refusal)
             response.groups.add(group_id=group_id, error=error)
         for group in response.groups:
             if not group.HasField("error"):
                 await yield_budget.pause()
-                kept = await self._groups.kept_topics(self._caller(context), group.group_id, deadline_s - loop.time())
+                kept = await self._groups.kept_topics(call.caller, group.group_id, deadline_s - loop.time())
                 group.kept_topics.extend(pb.KeptTopic(name=name, reason=reason) for name, reason in kept.items())
         return response
 

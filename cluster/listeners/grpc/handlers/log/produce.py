@@ -5,11 +5,9 @@ from collections import deque
 from collections.abc import Sequence
 from time import perf_counter_ns
 
-import grpc.aio
-
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.yield_budget import map_in_pieces
-from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers import packing
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.limits.bounds import check_entries
@@ -83,9 +81,7 @@ class GrpcProduce:
         self.slow_requests.note_answered("Produce", caller, results, began_ns, committed_ns)
         return response
 
-    async def stream(
-        self, caller: Caller, context: "grpc.aio.ServicerContext[pb.StreamProduceRequest, pb.StreamProduceResponse]"
-    ) -> None:
+    async def stream(self, caller: Caller, context: Stream[pb.StreamProduceRequest, pb.StreamProduceResponse]) -> None:
         """Append in order of arrival, and answer in order of completion, until the client ends the stream."""
         memory = StreamMemory(self._memory, MAX_IN_FLIGHT)
         session = _StreamSession(self, caller, context, memory)
@@ -98,7 +94,7 @@ class GrpcProduce:
         finally:
             memory.release_all()
         if session.refusal is not None:
-            await abort(context, session.refusal)
+            raise session.refusal
 
     async def append_request(
         self, caller: Caller, request: pb.ProduceRequest, connection_id: int = NO_CONNECTION
@@ -163,7 +159,7 @@ class _StreamSession:
         self,
         produce: GrpcProduce,
         caller: Caller,
-        context: "grpc.aio.ServicerContext[pb.StreamProduceRequest, pb.StreamProduceResponse]",
+        context: Stream[pb.StreamProduceRequest, pb.StreamProduceResponse],
         memory: StreamMemory,
     ) -> None:
         self._id = new_connection_id()

@@ -3,9 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-import grpc.aio
-
-from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers.log.fetch import (
     DEFAULT_MESSAGE_BYTES,
     DEFAULT_PARTITION_BYTES,
@@ -37,14 +35,14 @@ NO_CREDIT = (
     "can buffer, and grant them again when it has read them"
 )
 
-Context = grpc.aio.ServicerContext[pb.StreamFetchRequest, pb.StreamFetchResponse]
+Context = Stream[pb.StreamFetchRequest, pb.StreamFetchResponse]
 
 
 async def serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
     """Serve subscriptions until the client disconnects, half-closes the stream and has no credit left, or has no
     subscriptions.
     """
-    async with fetch.stream_limiter.slot(context, "StreamFetch"):
+    async with fetch.stream_limiter.slot("StreamFetch"):
         await _serve(fetch, caller, context)
 
 
@@ -62,7 +60,7 @@ async def _serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
     finally:
         session.close()
     if session.refusal is not None:
-        await abort(context, session.refusal)
+        raise session.refusal
 
 
 class _FetchStream:

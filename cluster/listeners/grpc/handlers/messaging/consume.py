@@ -1,16 +1,11 @@
 """Consume: each stream is a member of a consumer group. When it ends, other members get its unacknowledged records."""
 
 import asyncio
-from functools import partial
-from typing import cast
-
-import grpc.aio
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.guards.throttling import is_throttled
+from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers.messaging.processing_limit import (
     MAX_PROCESSING_MS_MAX,
     MAX_PROCESSING_MS_MIN,
@@ -64,7 +59,7 @@ time, or for the second if it has no partitions yet.
 """
 REBALANCE_MS = 60_000
 
-Context = grpc.aio.ServicerContext[pb.ConsumeRequest, pb.ConsumeResponse]
+Context = Stream[pb.ConsumeRequest, pb.ConsumeResponse]
 
 
 class ConsumerClosedError(OttlaError):
@@ -99,13 +94,10 @@ class GrpcConsume:
 
     async def serve(self, caller: Caller, context: Context) -> None:
         """Serve until the client disconnects, has drained its stream, or sends an invalid request."""
-        async with self._streams.slot(context, "Consume"):
+        async with self._streams.slot("Consume"):
             first: object = await context.read()
-            try:
-                subscription = _subscription(first)
-                consumer = self._consumers.open(caller, await self._options(subscription, caller))
-            except OttlaError as error:
-                await abort(context, error)
+            subscription = _subscription(first)
+            consumer = self._consumers.open(caller, await self._options(subscription, caller))
             session = _ConsumeSession(
                 consumer,
                 subscription,
@@ -126,7 +118,7 @@ class GrpcConsume:
                 session.processing.stop()
                 consumer.abandon()
             if failure is not None:
-                await abort(context, failure)
+                raise failure
 
     async def _options(self, subscription: pb.Subscription, caller: Caller) -> ConsumerOptions:
         """Return the consumer's options. Raises InvalidRequestError, AuthorizationError, UnknownTopicError."""
@@ -195,13 +187,13 @@ class _ConsumeSession:
         self._max_deliveries = subscription.max_deliveries
         self._group = subscription.group
         self.processing = ProcessingLimit(
-            subscription.max_processing_ms, processing_timers, partial(is_throttled, context), self._remove_member
+            subscription.max_processing_ms, processing_timers, lambda: context.is_throttled, self._remove_member
         )
 
     async def read(self) -> None:
         """Process requests until the client half-closes the stream or sends an invalid one."""
         consumer, has_requests = self._consumer, False
-        while isinstance(message := cast("object", await self._context.read()), pb.ConsumeRequest):
+        while isinstance(message := await self._context.read(), pb.ConsumeRequest):
             has_requests = True
             try:
                 self._apply_request(message)

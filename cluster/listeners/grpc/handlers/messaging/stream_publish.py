@@ -5,9 +5,7 @@ from collections import defaultdict
 from time import perf_counter_ns
 from typing import NamedTuple
 
-import grpc.aio
-
-from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish, PartitionPublish
 from ottla.cluster.listeners.grpc.limits.request_memory import StreamMemory
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
@@ -27,7 +25,7 @@ loop too busy to read the next ones, and so they would stay small.
 LINGER_BYTES = 256 << 10
 """Requests of this total size are enough for a round."""
 
-Context = grpc.aio.ServicerContext[pb.StreamPublishRequest, pb.StreamPublishResponse]
+Context = Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]
 
 
 class _PendingPublish(NamedTuple):
@@ -56,7 +54,7 @@ async def serve(publish: GrpcPublish, caller: Caller, context: Context) -> None:
         session.close()
         memory.release_all()
     if refusal is not None:
-        await abort(context, refusal)
+        raise refusal
 
 
 class _PublishStream:

@@ -1,6 +1,6 @@
 """The guards of ottla.v1. A call with a result for each item is refused item by item; denied items come last."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
@@ -12,9 +12,9 @@ from ottla.cluster.security.authorization.request_access import THE_CLUSTER, Req
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID
 from ottla.v1 import admin_pb2, groups_pb2, messaging_pb2
 
-CallHandler = Callable[[Any], Awaitable[Any]]
+CallHandler = Callable[[Any], Coroutine[Any, Any, Any]]
 """Answers a request, which must contain only what the caller may do."""
-GrpcGuard = Callable[[RequestAccess, Any, CallHandler], Awaitable[Any]]
+GrpcGuard = Callable[[RequestAccess, Any, CallHandler], Coroutine[Any, Any, Any]]
 """Answers a call: it refuses what the caller may not do, and passes on the rest. Raises AuthorizationError."""
 
 CONFIG_RESOURCE_TYPES = {admin_pb2.RESOURCE_TYPE_TOPIC: TOPIC, admin_pb2.RESOURCE_TYPE_GROUP: GROUP}
@@ -26,18 +26,20 @@ async def whole_cluster(access: RequestAccess, request: Any, handler: CallHandle
     return await handler(request)
 
 
-async def _all_topics(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+async def all_topics(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Refuse the whole call if one of its topics is denied."""
     if (error := await access.first_denial(TOPIC, (publish.topic for publish in request.publishes))) is not None:
         raise error
     return await handler(request)
 
 
-async def _one_topic(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+async def one_topic(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Check the request's topic."""
     access.require(TOPIC, request.topic)
     return await handler(request)
 
 
-async def _pull_group(
+async def pull_group(
     access: RequestAccess, request: messaging_pb2.PullRequest | messaging_pb2.AcknowledgeRequest, handler: CallHandler
 ) -> Any:
     """Check the group. Its coordinator checks the topics, which a request need not name."""
@@ -45,7 +47,8 @@ async def _pull_group(
     return await handler(request)
 
 
-async def _init_producer_id(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+async def init_producer_id(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Check the transactional id, or without one the right to write idempotently."""
     name = request.transactional_id
     error = access.denial(TRANSACTIONAL_ID, name) if name else access.producer_id_denial()
     if error is not None:
@@ -53,7 +56,8 @@ async def _init_producer_id(access: RequestAccess, request: Any, handler: CallHa
     return await handler(request)
 
 
-async def _end_transaction(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+async def end_transaction(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Check the producer's transactional id."""
     access.require(TRANSACTIONAL_ID, request.producer.transactional_id)
     return await handler(request)
 
@@ -119,11 +123,13 @@ def _per_group(results: str, **fields: Any) -> GrpcGuard:
 _per_new_topic = _per_item("topics", lambda topic: (TOPIC, topic.name), "topics", lambda topic: {"name": topic.name})
 
 
-async def _create_topics(access: RequestAccess, request: admin_pb2.CreateTopicsRequest, handler: CallHandler) -> Any:
+async def create_topics(access: RequestAccess, request: admin_pb2.CreateTopicsRequest, handler: CallHandler) -> Any:
+    """Check each topic, unless the caller has the right for the cluster."""
     return await (handler(request) if access.has_right(*THE_CLUSTER) else _per_new_topic(access, request, handler))
 
 
-async def _get_metadata(access: RequestAccess, request: admin_pb2.GetMetadataRequest, handler: CallHandler) -> Any:
+async def get_metadata(access: RequestAccess, request: admin_pb2.GetMetadataRequest, handler: CallHandler) -> Any:
+    """Refuse denied topics that the request names, and leave out other denied topics and settings."""
     # The empty name stands for no topic, and an empty list for all.
     names = filter(None, dict.fromkeys(request.topics))
     allowed, denied = await access.split_items(names, lambda name: (TOPIC, name))
@@ -169,7 +175,8 @@ async def _heartbeat(
 _per_commit = _per_item("offsets", _topic_of, "offsets", _partition_of)
 
 
-async def _commit_offsets(access: RequestAccess, request: groups_pb2.CommitOffsetsRequest, handler: CallHandler) -> Any:
+async def commit_offsets(access: RequestAccess, request: groups_pb2.CommitOffsetsRequest, handler: CallHandler) -> Any:
+    """Check the group, and then the topic of each offset."""
     error = access.denial(GROUP, request.group_id)
     if error is None:
         return await _per_commit(access, request, handler)
@@ -190,7 +197,8 @@ async def _fetch_offsets(access: RequestAccess, request: groups_pb2.FetchOffsets
     return response
 
 
-async def _list_groups(access: RequestAccess, request: groups_pb2.ListGroupsRequest, handler: CallHandler) -> Any:
+async def list_groups(access: RequestAccess, request: groups_pb2.ListGroupsRequest, handler: CallHandler) -> Any:
+    """Leave out denied groups, unless the caller has the right for the cluster."""
     sees_all = access.has_right(*THE_CLUSTER)
     response: groups_pb2.ListGroupsResponse = await handler(request)
     if not sees_all:
@@ -203,9 +211,10 @@ async def _list_groups(access: RequestAccess, request: groups_pb2.ListGroupsRequ
 _per_description = _per_group("groups")
 
 
-async def _describe_groups(
+async def describe_groups(
     access: RequestAccess, request: groups_pb2.DescribeGroupsRequest, handler: CallHandler
 ) -> Any:
+    """Check each group, and hide the denied topics of its members."""
     response: groups_pb2.DescribeGroupsResponse = await _per_description(access, request, handler)
     yield_budget = YieldBudget()
     for group in response.groups:
@@ -227,50 +236,30 @@ async def _hide_topics(access: RequestAccess, group: groups_pb2.DescribedGroup, 
         member.target_assignment = await visible_assignment(access, member.target_assignment)
 
 
-async def _one_transactional_id(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+async def one_transactional_id(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Check the request's transactional id."""
     access.require(TRANSACTIONAL_ID, request.transactional_id)
     return await handler(request)
 
 
-async def _group_positions(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+async def group_positions(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Refuse the whole call if its group or one of its topics is denied."""
     access.require(GROUP, request.group_id)
     if error := await access.first_denial(TOPIC, (position.topic for position in request.positions)):
         raise error
     return await handler(request)
 
 
-GUARDS: Mapping[str, GrpcGuard] = {
-    "InitProducerId": _init_producer_id,
-    "EndTransaction": _end_transaction,
-    "Publish": _one_topic,
-    "PublishAtomic": _all_topics,
-    "Pull": _pull_group,
-    "Acknowledge": _pull_group,
-    "GetMetadata": _get_metadata,
-    "CreateTopics": _create_topics,
-    "DeleteTopics": _per_item("names", lambda name: (TOPIC, name), "topics", lambda name: {"name": name}),
-    "CreatePartitions": _one_topic,
-    "DescribeConfigs": _per_item("resources", _configured, "resources", lambda resource: {"resource": resource}),
-    "AlterConfigs": _per_item(
-        "changes",
-        lambda change: _configured(change.resource),
-        "resources",
-        lambda change: {"resource": change.resource},
-    ),
-    "FindCoordinator": _per_group("coordinators", node_id=-1),
-    "ConsumerGroupHeartbeat": _in_group(groups_pb2.ConsumerGroupHeartbeatResponse, _heartbeat),
-    "LeaveGroup": _in_group(groups_pb2.LeaveGroupResponse, _pass_on),
-    "CommitOffsets": _commit_offsets,
-    "FetchOffsets": _in_group(groups_pb2.FetchOffsetsResponse, _fetch_offsets),
-    "DeleteOffsets": _in_group(
-        groups_pb2.DeleteOffsetsResponse, _per_item("partitions", _topic_of, "offsets", _partition_of)
-    ),
-    "ListGroups": _list_groups,
-    "DescribeGroups": _describe_groups,
-    "DeleteGroups": _per_group("groups"),
-    "DescribeGroupPositions": _group_positions,
-    "DescribeTransaction": _one_transactional_id,
-    "AbortTransaction": _one_transactional_id,
-    # The service leaves out denied ids.
-    "ListTransactions": lambda _access, request, handler: handler(request),
-}
+delete_topics = _per_item("names", lambda name: (TOPIC, name), "topics", lambda name: {"name": name})
+describe_configs = _per_item("resources", _configured, "resources", lambda resource: {"resource": resource})
+alter_configs = _per_item(
+    "changes", lambda change: _configured(change.resource), "resources", lambda change: {"resource": change.resource}
+)
+find_coordinator = _per_group("coordinators", node_id=-1)
+consumer_group_heartbeat = _in_group(groups_pb2.ConsumerGroupHeartbeatResponse, _heartbeat)
+leave_group = _in_group(groups_pb2.LeaveGroupResponse, _pass_on)
+fetch_offsets = _in_group(groups_pb2.FetchOffsetsResponse, _fetch_offsets)
+delete_offsets = _in_group(
+    groups_pb2.DeleteOffsetsResponse, _per_item("partitions", _topic_of, "offsets", _partition_of)
+)
+delete_groups = _per_group("groups")

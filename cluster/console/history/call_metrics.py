@@ -1,38 +1,41 @@
-"""Counts the errors of gRPC calls: those that end a call, and those in its response."""
+"""Counts the streams of gRPC clients, and their errors: those that end a call, and those in its response."""
 
 from collections import Counter
-from collections.abc import Awaitable
 from functools import cache
 
-import grpc.aio
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
-from google.rpc.error_details_pb2 import ErrorInfo
-from google.rpc.status_pb2 import Status
 
+from ottla.cluster.console.history.client_streams import ClientStreams
 from ottla.cluster.counters import COUNTED_ITEMS_MAX
 from ottla.cluster.listeners.grpc.caller import Context
-from ottla.errors import ErrorCode
+from ottla.cluster.listeners.grpc.dispatcher import CallMetrics
+from ottla.cluster.security.caller import Caller
+from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import common_pb2, log_pb2, messaging_pb2
 
-STATUS_KEY = "grpc-status-details-bin"
 COUNTED_BY_SERVICES = (log_pb2.ProduceResponse, log_pb2.FetchResponse, messaging_pb2.PublishResponse)
 
 
-async def count_call_errors(
-    call: Awaitable[Message | None], context: Context, errors: Counter[ErrorCode]
-) -> Message | None:
-    """Return the response of a call. That of a stream is None."""
-    try:
-        response = await call
-    except grpc.aio.AbortError:
-        status, info = Status.FromString(dict(context.trailing_metadata()).get(STATUS_KEY, b"")), ErrorInfo()
-        if any(detail.Unpack(info) for detail in status.details):
-            errors[ErrorCode[info.reason]] += 1
-        raise
-    if response is not None and not isinstance(response, COUNTED_BY_SERVICES):
-        _count_items(response, errors)
-    return response
+class ConsoleCallMetrics(CallMetrics):
+    """Counts what the console shows about the calls of the gRPC listeners."""
+
+    def __init__(self, streams: ClientStreams, errors: Counter[ErrorCode]) -> None:
+        self._streams = streams
+        self._errors = errors
+
+    def count_stream(self, caller: Caller, context: Context) -> None:
+        """Count a stream until the task that serves it ends."""
+        self._streams.add_stream(caller, context)
+
+    def count_error(self, error: OttlaError) -> None:
+        """Count the error that has ended a call."""
+        self._errors[error.code] += 1
+
+    def count_item_errors(self, response: Message | None) -> None:
+        """Count the errors in a response, unless a service has counted them."""
+        if response is not None and not isinstance(response, COUNTED_BY_SERVICES):
+            _count_items(response, self._errors)
 
 
 def _count_items(response: Message, errors: Counter[ErrorCode]) -> None:

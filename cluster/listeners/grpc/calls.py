@@ -1,0 +1,88 @@
+"""What a handler knows about its call. It cannot send a status: it returns, or raises an OttlaError."""
+
+from collections.abc import Awaitable
+from typing import Generic, TypeVar, cast
+
+import grpc.aio
+from google.protobuf.message import Message
+
+from ottla.cluster.listeners.grpc.caller import Context
+from ottla.cluster.listeners.grpc.limits.decoding import decode_request
+from ottla.cluster.listeners.grpc.limits.throttling import CallThrottle
+from ottla.cluster.listeners.grpc.table import Method
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE
+
+RequestT = TypeVar("RequestT", bound=Message)
+ResponseT = TypeVar("ResponseT", bound=Message)
+
+
+class Call:
+    """A call whose client is identified."""
+
+    def __init__(self, caller: Caller, context: Context) -> None:
+        self.caller = caller
+        self._context = context
+
+    def peer(self) -> str:
+        """Return the address of the connection, such as "ipv4:127.0.0.1:50000"."""
+        return self._context.peer()
+
+    def time_remaining(self) -> float | None:
+        """Return the seconds until the deadline; None without one."""
+        return self._context.time_remaining()
+
+
+class Stream(Call, Generic[RequestT, ResponseT]):
+    """Reads and writes the messages of a stream, and pauses while the client is above its quota."""
+
+    def __init__(self, caller: Caller, context: Context, method: Method, quotas: ClientQuotas) -> None:
+        super().__init__(caller, context)
+        self._method = method
+        self._quotas = quotas
+        self._throttle = CallThrottle(quotas, caller, method.quota)
+        self._throttles_reads = True
+        self._decoding_error: OttlaError | None = None
+        self.is_throttled = False
+        """Whether a write has sent its response, and now waits for the client's quota."""
+
+    async def read(self) -> RequestT | None:
+        """Return the next request; None at the end of the stream.
+
+        A request that cannot be decoded counts as the end, so that the handler still answers the earlier ones.
+        """
+        has_quota = self._throttles_reads and not self._quotas.is_empty
+        # A consumer waits only before its first request, so that acknowledgements are not late.
+        self._throttles_reads = self._method.quota == PRODUCER_BYTE_RATE
+        if has_quota:
+            await self._throttle.wait_for_quota()
+        if (data := await self._context.read()) is grpc.aio.EOF:
+            return None
+        try:
+            request = decode_request(self._method.request_type, data)
+        except OttlaError as error:
+            self._decoding_error = error.with_traceback(None)
+            return None
+        if has_quota:
+            self._throttle.charge_message(PRODUCER_BYTE_RATE, request)
+        return cast("RequestT", request)
+
+    def write(self, response: ResponseT) -> Awaitable[None]:
+        """Send a response. The pause follows it, so that the next response is built with the newest ACLs."""
+        if self._method.quota != CONSUMER_BYTE_RATE or self._quotas.is_empty:
+            return self._context.write(response)
+        return self._write_within_quota(response)
+
+    async def _write_within_quota(self, response: ResponseT) -> None:
+        self._throttle.charge_message(CONSUMER_BYTE_RATE, response)
+        await self._context.write(response)
+        self.is_throttled = True
+        await self._throttle.wait_for_quota()
+        self.is_throttled = False
+
+    def raise_decoding_error(self) -> None:
+        """Raise the error of the request that could not be decoded, if there was one."""
+        if self._decoding_error is not None:
+            raise self._decoding_error

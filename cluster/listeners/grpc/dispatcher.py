@@ -1,0 +1,151 @@
+"""The steps of a call of ottla.v1, in their order. `table.py` says what each step does for each method.
+
+Both gRPC servers, the simulator and the calls that a console forwards enter at `serve_unary` or `serve_stream`. The
+HTTP listener has its own logins, formats and status codes, and enters at `answer_request`.
+
+Steps and handlers refuse a call by raising an OttlaError, which the last step sends to the client. A call is cancelled
+at any step when its client leaves or its deadline passes.
+"""
+
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol
+
+from google.protobuf.message import Message
+
+from ottla.cluster.listeners.grpc.caller import Context
+from ottla.cluster.listeners.grpc.calls import Call, Stream
+from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc.guards import CallHandler
+from ottla.cluster.listeners.grpc.limits.bounds import check_entries, check_nested_limits
+from ottla.cluster.listeners.grpc.limits.decoding import decode_request
+from ottla.cluster.listeners.grpc.limits.throttling import DELAY_MAX_S, CallThrottle
+from ottla.cluster.listeners.grpc.logins import Logins
+from ottla.cluster.listeners.grpc.table import Limits, Method
+from ottla.cluster.peers.grpc_departures import until_caller_leaves
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.request_access import RequestAccess
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.errors import OttlaError
+
+UnaryHandler = Callable[[Any, Call], Coroutine[Any, Any, Message]]
+StreamHandler = Callable[..., Coroutine[Any, Any, None]]
+"""Takes a Stream. If the client sends only one request, that comes first."""
+
+
+class Dispatcher:
+    """Takes the calls of one listener through their steps."""
+
+    def __init__(
+        self, authorizer: Authorizer, quotas: ClientQuotas, capacity: "Capacity", metrics: "CallMetrics | None" = None
+    ) -> None:
+        self._authorizer = authorizer
+        self._quotas = quotas
+        self._capacity = capacity
+        self._metrics = metrics or CallMetrics()
+
+    async def serve_unary(self, logins: Logins, method: Method, handler: UnaryHandler, context: Context) -> Message:
+        """Serve a call with one request and one response."""
+        try:
+            # 1. Login. It comes first, so that the node never reads the request of a stranger.
+            caller, _ = await logins.log_in_call(method.name, context)
+
+            # 2. Admission. On the burst server, this read waits for the call's turn in `method.queue`. If the node is
+            # overloaded, the server itself ends the call: here, or before the login if it can already tell.
+            data = await context.read()
+
+            # 3. Decoding. The bytes are freed, because the call may take long.
+            request = decode_request(method.request_type, data)
+            del data
+
+            # 4. Limits, 5. quota, 6. authorization, 7. handler and 8. metrics follow below.
+            call = Call(caller, context)
+            return await self.answer_request(method, caller, request, lambda allowed: handler(allowed, call))
+        except OttlaError as error:
+            # 9. Translation of errors, to a gRPC status with details.
+            await abort(context, error)
+
+    async def answer_request(self, method: Method, caller: Caller, request: Message, handler: CallHandler) -> Message:
+        """Return the response to a decoded request, for gRPC and for HTTP. Raises OttlaError."""
+        # 4. Limits: for this request's lists and strings, and then for all running requests together.
+        check_entries(request)
+        if method.limits is Limits.NESTED:
+            await check_nested_limits(request)
+        size = request.ByteSize()
+        self._capacity.take_or_refuse(size)
+        try:
+            # 5. Quota. A client above its quota waits, or is refused if that would take too long.
+            throttle = None if self._quotas.is_empty else CallThrottle(self._quotas, caller, method.quota)
+            if throttle is not None:
+                await throttle.wait_for_quota(DELAY_MAX_S)
+
+            # 6. Authorization. The guard calls the handler, because it may remove denied items from the request and
+            # hidden ones from the response.
+            if method.guard is not None and self._authorizer.enabled:
+                work = method.guard(RequestAccess(self._authorizer, caller, method.name), request, handler)
+            else:
+                work = handler(request)
+
+            # 7. Handler. Its time and the call's bytes count towards the quota.
+            response: Message = await (work if throttle is None else throttle.run_and_charge(request, work))
+        except OttlaError as error:
+            # 8. Metrics: the error of the whole call, or else those of the response's items.
+            self._metrics.count_error(error)
+            raise
+        finally:
+            self._capacity.release(size)
+        self._metrics.count_item_errors(response)
+        return response
+
+    async def serve_stream(self, logins: Logins, method: Method, handler: StreamHandler, context: Context) -> None:
+        """Serve a call with a stream of responses. It waits in no queue, because it may stay open for days."""
+        try:
+            # 1. Login.
+            caller, login = await logins.log_in_call(method.name, context)
+
+            # 2. Session. It ends the stream when the credentials expire or are revoked.
+            async with logins.session(caller, login):
+                # 3. Quota and 4. decoding, for each message: the stream does these when the handler reads or writes.
+                stream: Stream[Message, Message] = Stream(caller, context, method, self._quotas)
+
+                if not method.descriptor.client_streaming:
+                    # The only request takes steps 3 to 8 of a unary call instead.
+                    request = decode_request(method.request_type, await context.read())
+                    await self.answer_request(method, caller, request, lambda allowed: handler(allowed, stream))
+                    return
+
+                # 5. Metrics: the open stream now, and its error when it ends.
+                self._metrics.count_stream(caller, context)
+                try:
+                    # 6. Handler. It checks limits and rights for each message, because a right may end at any time.
+                    await until_caller_leaves(handler(stream))
+                except OttlaError as error:
+                    self._metrics.count_error(error)
+                    raise
+                stream.raise_decoding_error()
+        except OttlaError as error:
+            # 7. Translation of errors, to a gRPC status with details.
+            await abort(context, error)
+
+
+class Capacity(Protocol):
+    """Limits the running requests: by their size for gRPC, and by their number for HTTP."""
+
+    def take_or_refuse(self, size: int, /) -> None:
+        """Count a request. Raises OttlaError if there is no room for it."""
+
+    def release(self, size: int, /) -> None:
+        """Stop counting a request."""
+
+
+class CallMetrics:
+    """Counts nothing; the console has a subclass that does. Handlers measure durations and bytes themselves."""
+
+    def count_stream(self, caller: Caller, context: Context) -> None:
+        """Count a stream until the task that serves it ends."""
+
+    def count_error(self, error: OttlaError) -> None:
+        """Count the error that has ended a call."""
+
+    def count_item_errors(self, response: Message | None) -> None:
+        """Count the errors in a response. That of a stream is None."""

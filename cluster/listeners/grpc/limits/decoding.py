@@ -1,0 +1,26 @@
+"""Decodes requests, but refuses those with too many items without decoding them.
+
+Decoding runs on the event loop: 32 MiB of empty records would block it for seconds and take gigabytes.
+"""
+
+from google.protobuf.message import DecodeError, Message
+
+from ottla.cluster.listeners.grpc.limits.item_limits import check_proto
+from ottla.kraft.metadata.errors import InvalidRequestError
+
+CHECKED_BYTES = 256 << 10
+"""Shorter requests are not checked: they cannot contain many more items than allowed."""
+
+
+def decode_request(kind: type[Message], data: object) -> Message:
+    """Decode the result of a read, which is bytes or EOF. Raises InvalidRequestError, TooManyItemsError."""
+    if not isinstance(data, bytes):
+        raise InvalidRequestError("the call has ended without its request")
+    if len(data) > CHECKED_BYTES:
+        check_proto(data, kind)
+    try:
+        return kind.FromString(data)
+    except DecodeError:
+        name = kind.DESCRIPTOR.full_name
+    # Raised here, the error does not refer to the request's bytes through the DecodeError.
+    raise InvalidRequestError(f"the request is not a valid {name}: check the client's stubs")

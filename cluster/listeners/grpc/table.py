@@ -1,0 +1,167 @@
+"""One row for each method of ottla.v1, which `dispatcher.py` applies. A method without a row is not served.
+
+The method's name leads to the rest: its handler in `handlers/*/service.py`, and its rights in
+`security/authorization/requirements.py`.
+"""
+
+import enum
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
+
+from ottla.cluster.listeners.grpc import guards
+from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE
+from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
+
+SERVICES = {
+    service.full_name: service
+    for file in (log_pb2, admin_pb2, groups_pb2, messaging_pb2)
+    for service in file.DESCRIPTOR.services_by_name.values()
+}
+_DESCRIPTORS: Mapping[str, MethodDescriptor] = {
+    method.name: method for service in SERVICES.values() for method in service.methods
+}
+
+
+class Queue(enum.Enum):
+    """Where a call waits before its request is read."""
+
+    CONTROL = enum.auto()
+    RECORDS = enum.auto()
+    """A queue of its own, so that administration and acknowledgements pass these calls."""
+    LONG_POLL = enum.auto()
+    """The queue for records. The call leaves it once it is read, because it may then wait for records."""
+    NONE = enum.auto()
+
+
+class Limits(enum.Enum):
+    """Which lists and strings of a request are checked for their length."""
+
+    NESTED = enum.auto()
+    TOP_LEVEL = enum.auto()
+    """Only the request's own lists: records are the client's data, and there are many."""
+    BY_HANDLER = enum.auto()
+
+
+@dataclass(frozen=True)
+class Method:
+    """A row of the table."""
+
+    name: str
+    guard: guards.GrpcGuard | None
+    queue: Queue = Queue.CONTROL
+    quota: str | None = None
+    """The quota for the call's bytes. The quota for request time applies to all methods."""
+    limits: Limits = Limits.NESTED
+    http: bool = False
+    """Whether the HTTP listener serves it, too."""
+
+    @property
+    def descriptor(self) -> MethodDescriptor:
+        """The method's definition in its proto file."""
+        return _DESCRIPTORS[self.name]
+
+    @property
+    def path(self) -> str:
+        """For example, `/ottla.v1.MessagingService/Publish`."""
+        return f"/{self.descriptor.containing_service.full_name}/{self.name}"
+
+    @cached_property
+    def request_type(self) -> type[Message]:
+        """The class of its requests."""
+        return GetMessageClass(self.descriptor.input_type)
+
+
+# The reasons for a row without a guard.
+PER_PARTITION = None
+"""`ServedPartitions` checks the rights each time that it looks up a partition."""
+PER_MESSAGE = None
+"""The handler checks each message, because a right may end while a stream is open."""
+BY_SERVICE = None
+"""The service leaves out denied items, once for all listeners."""
+FREE = None
+"""The method needs no rights."""
+
+_ROWS = (
+    # MessagingService
+    Method("Publish", guards.one_topic, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
+    Method("PublishAtomic", guards.all_topics, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
+    Method("StreamPublish", PER_MESSAGE, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER),
+    Method("Consume", PER_MESSAGE, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER),
+    Method("Pull", guards.pull_group, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
+    Method("Acknowledge", guards.pull_group, limits=Limits.TOP_LEVEL, http=True),
+    # LogService
+    Method("Produce", PER_PARTITION, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL),
+    Method("StreamProduce", PER_PARTITION, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER),
+    Method("Fetch", PER_PARTITION, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL),
+    Method("StreamFetch", PER_PARTITION, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER),
+    Method("ListOffsets", PER_PARTITION, limits=Limits.TOP_LEVEL),
+    Method("InitProducerId", guards.init_producer_id, limits=Limits.TOP_LEVEL),
+    Method("EndTransaction", guards.end_transaction, limits=Limits.TOP_LEVEL),
+    # GroupService
+    Method("FindCoordinator", guards.find_coordinator),
+    Method("ConsumerGroupHeartbeat", guards.consumer_group_heartbeat),
+    Method("WatchMember", PER_MESSAGE, Queue.NONE),
+    Method("LeaveGroup", guards.leave_group),
+    Method("CommitOffsets", guards.commit_offsets),
+    Method("FetchOffsets", guards.fetch_offsets),
+    Method("DeleteOffsets", guards.delete_offsets),
+    Method("ListGroups", guards.list_groups),
+    Method("DescribeGroups", guards.describe_groups),
+    Method("DeleteGroups", guards.delete_groups),
+    # AdminService
+    Method("DescribeCluster", FREE),
+    Method("GetMetadata", guards.get_metadata),
+    Method("CreateTopics", guards.create_topics),
+    Method("DeleteTopics", guards.delete_topics),
+    Method("CreatePartitions", guards.one_topic),
+    Method("DeleteRecords", PER_PARTITION),
+    Method("DescribeConfigs", guards.describe_configs),
+    Method("AlterConfigs", guards.alter_configs),
+    Method("ListConfigResources", guards.whole_cluster),
+    Method("DescribeClientQuotas", guards.whole_cluster),
+    Method("AlterClientQuotas", guards.whole_cluster),
+    Method("ElectLeaders", guards.whole_cluster),
+    Method("AlterPartitionReassignments", guards.whole_cluster),
+    Method("ListPartitionReassignments", guards.whole_cluster),
+    Method("DescribeLogDirs", guards.whole_cluster),
+    Method("ReadStrayLog", guards.whole_cluster),
+    Method("DeleteStrayLog", guards.whole_cluster),
+    Method("Scrub", guards.whole_cluster),
+    Method("AcceptLoss", guards.whole_cluster),
+    Method("UnregisterBroker", guards.whole_cluster),
+    Method("DescribeQuorum", guards.whole_cluster),
+    Method("AddVoter", guards.whole_cluster),
+    Method("RemoveVoter", guards.whole_cluster),
+    Method("TransferLeadership", guards.whole_cluster),
+    Method("UpdateMetadataLevel", guards.whole_cluster),
+    Method("CheckSafeToStop", guards.whole_cluster),
+    Method("ListTransactions", BY_SERVICE),
+    Method("DescribeTransaction", guards.one_transactional_id),
+    Method("AbortTransaction", guards.one_transactional_id),
+    Method("FindHangingTransactions", guards.whole_cluster),
+    Method("AbortHangingTransaction", guards.whole_cluster),
+    Method("DescribeGroupPositions", guards.group_positions),
+    Method("DescribeBackup", guards.whole_cluster),
+    Method("ListRestorePoints", guards.whole_cluster),
+    Method("CreateRestorePoint", guards.whole_cluster),
+    Method("VerifyRestorePoint", guards.whole_cluster),
+    Method("Restore", guards.whole_cluster),
+    Method("AcceptRemoteLoss", guards.whole_cluster),
+    Method("DescribeAcls", guards.whole_cluster),
+    Method("CreateAcls", guards.whole_cluster),
+    Method("DeleteAcls", guards.whole_cluster),
+    Method("ExplainAccess", guards.whole_cluster),
+    Method("DescribeUserScramCredentials", guards.whole_cluster),
+    Method("AlterUserScramCredentials", guards.whole_cluster),
+)
+METHODS: Mapping[str, Method] = {method.name: method for method in _ROWS}
+
+
+def queue_of(name: str) -> Queue:
+    """Return a method's queue. gRPC's own services have none: a refused health check could get the node restarted."""
+    return METHODS[name].queue if name in METHODS else Queue.NONE
