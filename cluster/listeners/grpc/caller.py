@@ -1,6 +1,7 @@
 """Identifies the client of a gRPC call."""
 
 from contextvars import ContextVar
+from functools import lru_cache
 from typing import Any
 from urllib.parse import unquote
 
@@ -19,6 +20,7 @@ def client_of(context: Context) -> str:
     return context.peer() if caller is None or caller.principal == ANONYMOUS else caller.principal
 
 
+@lru_cache(1024)
 def host_of(peer: str) -> str:
     """Return the "127.0.0.1" of gRPC's "ipv4:127.0.0.1:50000"."""
     return unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
