@@ -14,7 +14,7 @@ from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import KEEPALIVE_S, LINGER_S, Context, serve
+from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import KEEPALIVE_S, LINGER_S, ClientStream, serve
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.send_budget import SendBudget
@@ -64,7 +64,7 @@ class Call:
 
     def leave(self) -> None:
         """Close the client's side of the stream."""
-        self._messages.put_nowait(grpc.aio.EOF)
+        self._messages.put_nowait(None)
 
     def lookup(self, _topic: str, _index: int) -> Partition:
         """Find the partition like the broker, which requires a lease."""
@@ -78,7 +78,7 @@ class Call:
             FetchService(Served(self.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget()
         )
         try:
-            await serve(fetch, ANYBODY, cast("Context", self))
+            await serve(fetch, ANYBODY, cast("ClientStream", self))
         except OttlaError as error:
             self.refused = status_code(error)
         self.ended_s = self.now_s

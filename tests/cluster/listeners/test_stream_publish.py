@@ -4,7 +4,6 @@ import asyncio
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
-import grpc.aio
 import pytest
 
 from ottla.cluster.counters import RequestDurations
@@ -24,7 +23,7 @@ async def submit_times(requests: int, interval_s: float) -> list[float]:
     """Send requests on one stream, check the order of the responses, and return when each request was submitted."""
     loop, times_s, offsets = asyncio.get_running_loop(), list[float](), list[int]()
     request = pb.StreamPublishRequest(publish=pb.PublishRequest(topic="t", records=[log_pb2.Record(value=b"v")]))
-    messages, began_s = [grpc.aio.EOF, *[request] * requests], loop.time()
+    messages, began_s = [None, *[request] * requests], loop.time()
 
     async def read() -> object:
         await asyncio.sleep(interval_s)

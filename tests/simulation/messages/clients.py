@@ -157,7 +157,7 @@ class OnlookersLine(Line):
 
     async def read(self) -> Any:
         """Node side: receive the first request, then EOF."""
-        return grpc.aio.EOF if self._up.empty() else await super().read()
+        return None if self._up.empty() else await super().read()
 
 
 async def look_on(cluster: SimCluster, journal: Journal, broker: Broker) -> list[tuple[str, int]]:

@@ -81,10 +81,10 @@ class GrpcProduce:
         self.slow_requests.note_answered("Produce", caller, results, began_ns, committed_ns)
         return response
 
-    async def stream(self, caller: Caller, context: Stream[pb.StreamProduceRequest, pb.StreamProduceResponse]) -> None:
+    async def stream(self, caller: Caller, stream: Stream[pb.StreamProduceRequest, pb.StreamProduceResponse]) -> None:
         """Append in order of arrival, and answer in order of completion, until the client ends the stream."""
         memory = StreamMemory(self._memory, MAX_IN_FLIGHT)
-        session = _StreamSession(self, caller, context, memory)
+        session = _StreamSession(self, caller, stream, memory)
         try:
             async with asyncio.TaskGroup() as tasks:
                 answers = tasks.create_task(session.answer())
@@ -159,13 +159,13 @@ class _StreamSession:
         self,
         produce: GrpcProduce,
         caller: Caller,
-        context: Stream[pb.StreamProduceRequest, pb.StreamProduceResponse],
+        stream: Stream[pb.StreamProduceRequest, pb.StreamProduceResponse],
         memory: StreamMemory,
     ) -> None:
         self._id = new_connection_id()
         self._produce = produce
         self._caller = caller
-        self._context = context
+        self._stream = stream
         self._responses: deque[tuple[pb.StreamProduceResponse, list[Produced], int, int]] = deque()
         """Each with its results, and the times at which its request arrived and was committed."""
         self._has_responses = asyncio.Event()
@@ -178,8 +178,8 @@ class _StreamSession:
         """Read and append requests until the client ends the stream."""
         while True:
             await self._in_flight.wait_for_room()
-            message: object = await self._context.read()
-            if not isinstance(message, pb.StreamProduceRequest):
+            message = await self._stream.read()
+            if message is None:
                 return
             try:
                 check_entries(message.request)
@@ -217,7 +217,7 @@ class _StreamSession:
         while True:
             await self._has_responses.wait()
             while self._responses:
-                await self._context.write(self._responses[0][0])
+                await self._stream.write(self._responses[0][0])
                 _, results, began_ns, committed_ns = self._responses.popleft()
                 slow_requests.note_answered("StreamProduce", self._caller, results, began_ns, committed_ns)
             self._has_responses.clear()

@@ -35,22 +35,22 @@ NO_CREDIT = (
     "can buffer, and grant them again when it has read them"
 )
 
-Context = Stream[pb.StreamFetchRequest, pb.StreamFetchResponse]
+ClientStream = Stream[pb.StreamFetchRequest, pb.StreamFetchResponse]
 
 
-async def serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
+async def serve(fetch: GrpcFetch, caller: Caller, stream: ClientStream) -> None:
     """Serve subscriptions until the client disconnects, half-closes the stream and has no credit left, or has no
     subscriptions.
     """
     async with fetch.stream_limiter.slot("StreamFetch"):
-        await _serve(fetch, caller, context)
+        await _serve(fetch, caller, stream)
 
 
-async def _serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
-    first: object = await context.read()
-    if not isinstance(first, pb.StreamFetchRequest):
+async def _serve(fetch: GrpcFetch, caller: Caller, stream: ClientStream) -> None:
+    first = await stream.read()
+    if first is None:
         return
-    session = _FetchStream(fetch, caller, context)
+    session = _FetchStream(fetch, caller, stream)
     await session.apply_first(first)
     try:
         async with asyncio.TaskGroup() as tasks:
@@ -66,10 +66,10 @@ async def _serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
 class _FetchStream:
     """One client's subscriptions. Each response is deducted from its credit, so a slow client only delays itself."""
 
-    def __init__(self, fetch: GrpcFetch, caller: Caller, context: Context) -> None:
+    def __init__(self, fetch: GrpcFetch, caller: Caller, stream: ClientStream) -> None:
         self._fetch = fetch
-        self._context = context
-        self._reservation = fetch.unsent.reserve(caller.principal, context.peer())
+        self._stream = stream
+        self._reservation = fetch.unsent.reserve(caller.principal, stream.peer())
         self._credit = 0
         self._no_more_credit = False
         self._form: pb.RecordForm.ValueType = pb.RECORD_FORM_UNSPECIFIED
@@ -88,8 +88,8 @@ class _FetchStream:
     async def read(self) -> None:
         """Process subscriptions and credit until the client half-closes the stream or sends an invalid request."""
         while self.refusal is None:
-            message: object = await self._context.read()
-            if not isinstance(message, pb.StreamFetchRequest):
+            message = await self._stream.read()
+            if message is None:
                 break
             await self._apply_or_refuse(self._apply_request, message)
         self._no_more_credit = True
@@ -187,7 +187,7 @@ class _FetchStream:
                 await self._write(response)
 
     async def _write(self, response: pb.StreamFetchResponse) -> None:
-        await self._context.write(response)
+        await self._stream.write(response)
         self._sent_s = self._loop.time()
         if self._subscriptions.over:
             self._idle_timer.cancel()

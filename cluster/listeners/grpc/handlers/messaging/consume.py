@@ -59,7 +59,7 @@ time, or for the second if it has no partitions yet.
 """
 REBALANCE_MS = 60_000
 
-Context = Stream[pb.ConsumeRequest, pb.ConsumeResponse]
+ClientStream = Stream[pb.ConsumeRequest, pb.ConsumeResponse]
 
 
 class ConsumerClosedError(OttlaError):
@@ -92,16 +92,16 @@ class GrpcConsume:
         self._processing_timers = CoarseTimers()
         self._leave_limiter = RoundLimiter()
 
-    async def serve(self, caller: Caller, context: Context) -> None:
+    async def serve(self, caller: Caller, stream: ClientStream) -> None:
         """Serve until the client disconnects, has drained its stream, or sends an invalid request."""
         async with self._streams.slot("Consume"):
-            first: object = await context.read()
+            first = await stream.read()
             subscription = _subscription(first)
             consumer = self._consumers.open(caller, await self._options(subscription, caller))
             session = _ConsumeSession(
                 consumer,
                 subscription,
-                context,
+                stream,
                 self._keepalive_timers,
                 self._processing_timers,
                 self._leave_limiter,
@@ -110,7 +110,7 @@ class GrpcConsume:
             try:
                 async with asyncio.TaskGroup() as tasks:
                     reading = tasks.create_task(session.read())
-                    failure = await session.send(self._unsent.reserve(caller.principal, context.peer()))
+                    failure = await session.send(self._unsent.reserve(caller.principal, stream.peer()))
                     reading.cancel()
             finally:
                 # Records in flight become available to other consumers at once.
@@ -163,14 +163,14 @@ class _ConsumeSession:
         self,
         consumer: HostedConsumer,
         subscription: pb.Subscription,
-        context: Context,
+        stream: ClientStream,
         keepalive_timers: CoarseTimers,
         processing_timers: CoarseTimers,
         leave_limiter: RoundLimiter,
         traffic: TrafficCounters,
     ) -> None:
         self._consumer = consumer
-        self._context = context
+        self._stream = stream
         self._text = subscription.text
         self._sends_assignments = subscription.show_assignments
         self._max_bytes = min(subscription.max_response_bytes or DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
@@ -187,13 +187,13 @@ class _ConsumeSession:
         self._max_deliveries = subscription.max_deliveries
         self._group = subscription.group
         self.processing = ProcessingLimit(
-            subscription.max_processing_ms, processing_timers, lambda: context.is_throttled, self._remove_member
+            subscription.max_processing_ms, processing_timers, lambda: stream.is_throttled, self._remove_member
         )
 
     async def read(self) -> None:
         """Process requests until the client half-closes the stream or sends an invalid one."""
         consumer, has_requests = self._consumer, False
-        while isinstance(message := await self._context.read(), pb.ConsumeRequest):
+        while (message := await self._stream.read()) is not None:
             has_requests = True
             try:
                 self._apply_request(message)
@@ -248,7 +248,7 @@ class _ConsumeSession:
                 with reservation:
                     reservation.resize(0 if response is None else response.ByteSize())
                     self.processing.note_write(has_records=bool(response and response.records))
-                    await self._context.write(response or pb.ConsumeResponse())
+                    await self._stream.write(response or pb.ConsumeResponse())
                     self.processing.note_written()
                 self._sent_s, self._keepalive_due = self._now_s(), False
             elif state.ends_when_settled and consumer.is_settled:
@@ -263,7 +263,7 @@ class _ConsumeSession:
             state.fail(ConsumerClosedError("this node's part of the stream has failed: open another stream"))
         if state.error is None and consumer.commits.have_outcomes:
             # Send the outcomes of the last acknowledgements.
-            await self._context.write(self._response() or pb.ConsumeResponse())
+            await self._stream.write(self._response() or pb.ConsumeResponse())
         return state.error
 
     def _remove_member(self, error: ProcessingTimeoutError) -> None:

@@ -25,7 +25,7 @@ loop too busy to read the next ones, and so they would stay small.
 LINGER_BYTES = 256 << 10
 """Requests of this total size are enough for a round."""
 
-Context = Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]
+ClientStream = Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]
 
 
 class _PendingPublish(NamedTuple):
@@ -39,12 +39,12 @@ class _PendingPublish(NamedTuple):
     """The error if the request was refused before anything was sent."""
 
 
-async def serve(publish: GrpcPublish, caller: Caller, context: Context) -> None:
+async def serve(publish: GrpcPublish, caller: Caller, stream: ClientStream) -> None:
     """Serve until the client has half-closed the stream and has all answers, or until the first error, which ends the
     call.
     """
     memory = StreamMemory(publish.memory, MAX_IN_FLIGHT)
-    session = _PublishStream(publish, caller, context, memory)
+    session = _PublishStream(publish, caller, stream, memory)
     try:
         async with asyncio.TaskGroup() as tasks:
             reading = tasks.create_task(session.read_requests())
@@ -60,10 +60,10 @@ async def serve(publish: GrpcPublish, caller: Caller, context: Context) -> None:
 class _PublishStream:
     """One client's stream, with one reader and one writer."""
 
-    def __init__(self, publish: GrpcPublish, caller: Caller, context: Context, memory: StreamMemory) -> None:
+    def __init__(self, publish: GrpcPublish, caller: Caller, stream: ClientStream, memory: StreamMemory) -> None:
         self._publish = publish
         self._caller = caller
-        self._context = context
+        self._stream = stream
         self._orders = defaultdict[tuple[str, int, bool], PublishOrder](PublishOrder)
         # None marks the end of the stream. `memory` admits at most MAX_IN_FLIGHT requests before it.
         self._waiting: asyncio.Queue[_PendingPublish | None] = asyncio.Queue(MAX_IN_FLIGHT + 1)
@@ -75,8 +75,8 @@ class _PublishStream:
         """Read requests until the client ends the stream or one is invalid."""
         while True:
             await self._in_flight.wait_for_room()
-            message: object = await self._context.read()
-            if not isinstance(message, pb.StreamPublishRequest):
+            message = await self._stream.read()
+            if message is None:
                 break
             self._lingering.append(pending := await self._encode(message))
             if pending.refusal is not None:
@@ -136,7 +136,7 @@ class _PublishStream:
             if offsets:
                 published = self._publish.answer(pending.publishes, offsets, pending.began_ns)
                 response.published.CopyFrom(published)
-            await self._context.write(response)
+            await self._stream.write(response)
             self._in_flight.release(pending.size)
         return None
 
