@@ -69,6 +69,14 @@ class Stream(Call, Generic[RequestT, ResponseT]):
             self._throttle.charge_message(PRODUCER_BYTE_RATE, request)
         return cast("RequestT", request)
 
+    def expect_more(self) -> None:
+        """Let the next response share a write to the socket with the one after it. Only the burst server can do that.
+
+        Both must be ready: the client may get the first one only with the second, or with the end of the call.
+        """
+        if note := getattr(self._context, "expect_more", None):
+            note()
+
     def write(self, response: ResponseT) -> Awaitable[None]:
         """Send a response. The pause follows it, so that the next response is built with the newest ACLs."""
         if self._method.quota != CONSUMER_BYTE_RATE or self._quotas.is_empty:

@@ -19,8 +19,10 @@ from ottla.records.buffer import Buffer
 from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2 as pb
 from tests.cluster.served import Served
+from tests.support.buffering_stream import BufferingStream
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
+from tests.support.dispatchers import stream_of
 from tests.support.fetch_service import leading
 
 
@@ -105,6 +107,12 @@ def test_each_of_many_partitions_gets_its_own_answer() -> None:
     results = asyncio.run(produce().append_request(ANYBODY, request))
     assert [each.partition for each in results] == list(range(count))
     assert [each.error is None for each in results] == [number % 3 > 0 for number in range(count)]
+
+
+async def test_the_ready_responses_of_a_stream_share_a_write() -> None:
+    stream = BufferingStream(pb.StreamProduceRequest(correlation_id=number) for number in range(3))
+    await produce().stream(ANYBODY, stream_of("StreamProduce", stream))
+    assert [[response.correlation_id for response in responses] for _, responses in stream.writes] == [[0, 1, 2]]
 
 
 def test_keys_and_values_can_be_text() -> None:

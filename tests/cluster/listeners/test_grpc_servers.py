@@ -22,6 +22,7 @@ from ottla.cluster.listeners.grpc.server import OPTIONS, ServerFactory, choose_s
 from ottla.cluster.listeners.grpc.transport import burst_server
 from ottla.cluster.listeners.grpc.transport.burst_server import BURST_EVENTS, BurstServer
 from ottla.cluster.settings.node_config import load
+from tests.support.dispatchers import stream_of
 from tests.support.grpc_servers import BOTH_SERVERS, SERVERS, RunningServer, running_server, unary
 from tests.support.timeouts import LIMIT_S
 from tests.support.tls_listeners import LOOPS, until
@@ -81,6 +82,28 @@ def test_the_four_kinds_of_calls(new_server: ServerFactory, loop: Any) -> None:
             assert await channel.unary_unary("/test/Unknown")(b"").code() is Code.UNIMPLEMENTED
 
     loop.run(run())
+
+
+@BOTH_SERVERS
+@pytest.mark.parametrize("size", [1, 30_000])
+async def test_buffered_responses_arrive_with_the_last_one_or_the_status(new_server: ServerFactory, size: int) -> None:
+    responses = [bytes([number]) * size for number in range(10)]
+
+    async def respond(_requests: object, context: Any) -> None:
+        for fails in (False, True):
+            await context.read()
+            for response in responses:
+                if fails or response is not responses[-1]:
+                    stream_of("StreamPublish", context).expect_more()
+                await context.write(response)
+        await context.abort(Code.NOT_FOUND)
+
+    async with running_server(new_server, {"Consume": grpc.stream_stream_rpc_method_handler(respond)}) as running:
+        call = running.connect().stream_stream("/test/Consume")(timeout=LIMIT_S)
+        for _ in range(2):
+            await call.write(b"")
+            assert [await call.read() for _ in responses] == responses
+        assert await call.code() is Code.NOT_FOUND
 
 
 @BOTH_SERVERS

@@ -1,4 +1,4 @@
-"""A stream that sends requests without waiting for responses shares rounds; other streams do not wait."""
+"""A stream that sends requests without waiting for responses shares rounds and writes; other streams do not wait."""
 
 import asyncio
 from typing import Any
@@ -13,8 +13,10 @@ from ottla.cluster.messaging.publishing.rounds import Outcome
 from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
+from tests.support.buffering_stream import BufferingStream
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
+from tests.support.dispatchers import stream_of
 
 COMMIT_S = 0.01
 
@@ -54,3 +56,30 @@ def test_a_pipelining_stream_submits_its_requests_together() -> None:
 
 def test_a_stream_with_few_unanswered_requests_never_waits() -> None:
     assert simulate(submit_times(20, interval_s=0.0015)) == pytest.approx([0.0015 * n for n in range(1, 21)])
+
+
+async def writes_of(commits_s: list[float]) -> list[tuple[float, list[int]]]:
+    """Send requests whose commits take these times. Returns the time and the offsets of each write."""
+    loop, commits = asyncio.get_running_loop(), enumerate(commits_s)
+    request = pb.StreamPublishRequest(publish=pb.PublishRequest(topic="t", records=[log_pb2.Record(value=b"v")]))
+    stream = BufferingStream([request] * len(commits_s))
+
+    def submit(*_: object) -> Outcome:
+        outcome: Outcome = loop.create_future()
+        offset, commit_s = next(commits)
+        loop.call_later(commit_s, outcome.set_result, offset)
+        return outcome
+
+    service: Any = Mock(partitions=AsyncMock(return_value=1), check_size=AsyncMock(), submit=submit)
+    publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()))
+    await stream_publish.serve(publish, ANYBODY, stream_of("StreamPublish", stream))
+    assert publish.memory.held_bytes == 0
+    return [(time_s, [each.published.records[0].offset for each in responses]) for time_s, responses in stream.writes]
+
+
+def test_responses_that_are_ready_together_share_a_write() -> None:
+    assert simulate(writes_of([3, 2, 1, 5, 4])) == [(3, [0, 1, 2]), (5, [3, 4])]
+
+
+def test_no_response_waits_for_a_later_one() -> None:
+    assert simulate(writes_of([*range(20)])) == [(number, [number]) for number in range(20)]

@@ -58,7 +58,7 @@ async def _try_calls(channel: Any, service: "_CheckService") -> None:
     refused = channel.unary_unary(f"/{SERVICE}/Echo")(b"")
     _expect((await refused.code(), *await refused.trailing_metadata()), (grpc.StatusCode.UNAVAILABLE, TRAILER))
     stream = channel.unary_stream(f"/{SERVICE}/Wait")(b"response")
-    _expect(await stream.read(), b"response")
+    _expect([await stream.read() for _ in range(3)], [b"response"] * 3)
     stream.cancel()
     await service.cancelled.wait()
 
@@ -87,6 +87,9 @@ class _CheckService:
 
     async def _wait(self, request: bytes, context: Any) -> None:
         try:
+            for _ in range(2):
+                context.expect_more()
+                await context.write(request)
             await context.write(request)
             await asyncio.Event().wait()
         finally:

@@ -6,6 +6,12 @@ the end of a batch of operations, a cancellation. Each event has a tag, which he
 Exactly one side polls that queue at a time. The event loop takes events without waiting, a burst in each iteration.
 When there are none, a thread blocks until the next one, hands it to the loop, and sleeps again.
 
+A stream can have only one read and one write open, and most of them end at once. If it waited for the next burst, it
+would move one message per iteration. So between two bursts the busy streams take events themselves, all of them
+together within the limits of one more burst. The stream that reaches a limit continues after the others, so they take
+turns. A stream is busy if at most one burst has run since its previous read, or write, began. For other streams a poll
+would only cost time.
+
 The core aborts the process if an operation starts after the queue's shutdown, or if a server with a port is destroyed
 before its own shutdown. A queue that is freed with open operations blocks the process forever. So `stop` goes through
 all of the states below, and until then the open operations keep the server alive.
@@ -19,9 +25,9 @@ import contextvars
 import enum
 import logging
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, NoReturn, Self, cast
+from typing import Any, NamedTuple, NoReturn, Self, TypeVar, cast
 
 import grpc
 import grpc.aio
@@ -50,11 +56,14 @@ BURST_EVENTS, BURST_S = 128, 0.005
 """A burst ends after this many events or seconds. The handlers that it has woken run before the next one."""
 WITHOUT_WAITING = 1e-9
 """A deadline in 1970."""
+BUFFER_HINT = 1
+"""GRPC_WRITE_BUFFER_HINT: the core keeps up to 64 KiB of such messages until one without this flag follows."""
 NO_DEADLINE_S = 1e8
 """The core gives a call without a deadline one that is further away than this."""
 
 Metadata = Sequence[tuple[str, str | bytes]]
 Event = Any
+T = TypeVar("T")
 
 
 class _State(enum.Enum):
@@ -65,6 +74,24 @@ class _State(enum.Enum):
     CLOSING = enum.auto()
     """The core's server has shut down. No operation may start, and the queue reports the last ones."""
     CLOSED = enum.auto()
+
+
+class _Burst:
+    """Counts events against the limits of a burst. Its time begins with the first one."""
+
+    __slots__ = ("_end_s", "events")
+
+    def __init__(self) -> None:
+        self.events = 0
+        self._end_s = 0.0
+
+    def has_room(self) -> bool:
+        return not self.events or (self.events < BURST_EVENTS and real_time.perf_counter() < self._end_s)
+
+    def count_event(self) -> None:
+        if not self.events:
+            self._end_s = real_time.perf_counter() + BURST_S
+        self.events += 1
 
 
 class _Method(NamedTuple):
@@ -84,6 +111,7 @@ class BurstServer:
         self.limited_log = RateLimitedLogger(log)
         self.tasks: dict[_Call, asyncio.Task[None]] = {}
         """The calls whose handlers are running. Their tasks raise no errors, and `stop` cancels them."""
+        self.burst_count = 0
         self._new_ticket = new_ticket
         self._services: list[grpc.GenericRpcHandler] = []
         self._methods: dict[bytes, _Method] = {}
@@ -93,6 +121,9 @@ class BurstServer:
         self._thread = threading.Thread(target=self._wait_for_events, name="grpc-events", daemon=True)
         self._loop_polls = threading.Lock()
         """Free only while it is the thread's turn to poll."""
+        self._stream_burst: _Burst | None = None
+        """None while it is the thread's turn, and after the streams have reached its limits."""
+        self._burst_ended = asyncio.Event()
         self._context = contextvars.copy_context()
         self._closed = asyncio.Event()
 
@@ -151,18 +182,17 @@ class BurstServer:
 
     def _run_burst(self, polled: list[Event]) -> None:
         """Handle the events that are ready. `polled` has that of the thread, which must not keep its call alive."""
-        kinds, end_s, count = cygrpc.CompletionType, real_time.perf_counter() + BURST_S, 0
+        burst, self._stream_burst = _Burst(), None
+        self.burst_count += 1
         try:
-            while count < BURST_EVENTS and (not count or real_time.perf_counter() < end_s):
-                event = polled.pop() if polled else self._queue.poll(WITHOUT_WAITING)
-                if event.completion_type != kinds.operation_complete:
-                    if event.completion_type == kinds.queue_shutdown:
-                        self.state = _State.CLOSED
+            while burst.has_room():
+                if not self._handle_event(polled.pop() if polled else self._queue.poll(WITHOUT_WAITING), burst):
                     break
-                count += 1
-                event.tag(event)
         finally:
-            if count and self.state is not _State.CLOSED:
+            self._burst_ended.set()
+            self._burst_ended.clear()
+            if burst.events and self.state is not _State.CLOSED:
+                self._stream_burst = _Burst()
                 # The woken handlers run first, and start operations of which many end at once.
                 self.loop.call_soon(self._run_burst, polled)
             else:
@@ -171,6 +201,34 @@ class BurstServer:
             self._thread.join()
             self._server.destroy()
             self._closed.set()
+
+    def _handle_event(self, event: Event, burst: _Burst) -> bool:
+        """Return False if the event only says that the queue is empty or has shut down."""
+        if event.completion_type != cygrpc.CompletionType.operation_complete:
+            if event.completion_type == cygrpc.CompletionType.queue_shutdown:
+                self.state = _State.CLOSED
+            return False
+        burst.count_event()
+        event.tag(event)
+        return True
+
+    def open_stream_burst(self) -> _Burst | None:
+        """Return the burst in which a stream may take events now, if any. Only `_run_burst` handles a shutdown."""
+        burst = self._stream_burst
+        return burst if burst and self.state is _State.SERVING and burst.has_room() else None
+
+    async def finish_operation(self, operation: asyncio.Future[T], burst: _Burst | None) -> T:
+        """Return the result of a stream's operation, without yielding if its event is ready and fits into `burst`."""
+        # A new call must not inherit the context variables of this stream, such as its caller.
+        while burst and self._context.run(self._handle_event, self._queue.poll(WITHOUT_WAITING), burst):
+            if operation.done():
+                return operation.result()
+            burst = self.open_stream_burst()
+        if burst is None and self._stream_burst is not None:
+            # This stream has reached the limit. The next burst wakes the others before it.
+            self._stream_burst = None
+            await self._burst_ended.wait()
+        return await operation
 
     def _on_call(self, event: Event) -> None:
         if not event.success:
@@ -204,7 +262,10 @@ class _Call:
     may return EOF and `write` may raise InternalError.
     """
 
-    __slots__ = ("_call", "_event", "_handler", "_has_headers", "_peer", "_server", "_ticket", "_trailers")
+    __slots__ = (
+        "_call", "_event", "_handler", "_has_headers", "_has_more", "_peer", "_reads_busy_until", "_server", "_ticket",
+        "_trailers", "_writes_busy_until",
+    )  # fmt: skip
 
     def __init__(self, server: BurstServer, event: Event) -> None:
         self._server = server
@@ -214,6 +275,9 @@ class _Call:
         self._ticket: Ticket | None = None
         self._peer = ""
         self._has_headers = False
+        self._has_more = False
+        self._reads_busy_until = self._writes_busy_until = -1
+        """Values of the server's `burst_count`."""
         self._trailers: Metadata | None = None
         """None until the status is sent."""
 
@@ -271,12 +335,12 @@ class _Call:
             sent.set_result(False)
         return sent
 
-    def _output(self, response: object) -> list[object]:
+    def _output(self, response: object, flags: int = 0) -> list[object]:
         """Return the operations that send the headers, unless they are sent, and a response, unless it is None."""
         operations = [] if self._has_headers else [cygrpc.SendInitialMetadataOperation(None, 0)]
         if response is not None:
             encode = self._handler.response_serializer
-            operations.append(cygrpc.SendMessageOperation(encode(response) if encode else response, 0))
+            operations.append(cygrpc.SendMessageOperation(encode(response) if encode else response, flags))
         self._has_headers = True
         return operations
 
@@ -295,10 +359,16 @@ class _Call:
             received.set_result(None)
         return received
 
+    def _receive_in_stream(self) -> Awaitable[bytes | None]:
+        server, received = self._server, self._receive()
+        is_busy = server.burst_count <= self._reads_busy_until
+        self._reads_busy_until = server.burst_count + 1
+        return server.finish_operation(received, server.open_stream_burst()) if is_busy else received
+
     async def read(self) -> object:
         """Return the next request, or `grpc.aio.EOF`."""
         if self._ticket is None:
-            data = await self._receive()
+            data = await self._receive_in_stream()
         else:
             data = await self._ticket.read_in_turn(cast("Context", self), self._receive)
         if data is None:
@@ -314,9 +384,20 @@ class _Call:
             raise StopAsyncIteration
         return request
 
+    def expect_more(self) -> None:
+        """Note that another write, or the end of the call, follows the next write without any wait."""
+        self._has_more = True
+
     async def write(self, response: object) -> None:
-        """Send a response, and wait until flow control has let it pass. Raises InternalError."""
-        if not await self._send(*self._output(response)):
+        """Send a response, and wait until flow control has let it pass or it is buffered. Raises InternalError."""
+        server = self._server
+        is_busy = self._has_more or server.burst_count <= self._writes_busy_until
+        burst = server.open_stream_burst() if is_busy else None
+        # Without a burst the stream is about to yield. An operation with buffered headers would never end.
+        flags = BUFFER_HINT if self._has_more and self._has_headers and burst else 0
+        self._has_more, self._writes_busy_until = False, server.burst_count + 1
+        sent = self._send(*self._output(response, flags))
+        if not await (server.finish_operation(sent, burst) if is_busy else sent):
             raise grpc.aio.InternalError("the call has ended")
 
     async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: Metadata = ()) -> NoReturn:

@@ -19,8 +19,8 @@ PIPELINING_REQUESTS, LINGER_S, MAX_LINGERS = 8, 0.002, 15
 """While a stream has this many unanswered requests, new ones wait until none has arrived for `LINGER_S`, but at most
 `MAX_LINGERS` times as long.
 
-gRPC delivers one message of a stream per iteration of the event loop. If each began a round, the rounds would keep the
-loop too busy to read the next ones, and so they would stay small.
+An iteration of the event loop reads only one burst of a stream's messages, and on grpc.aio's server only one message.
+If each began a round, the rounds would keep the loop too busy to read the next ones, and so they would stay small.
 """
 LINGER_BYTES = 256 << 10
 """Requests of this total size are enough for a round."""
@@ -123,7 +123,8 @@ class _PublishStream:
 
     async def answer(self) -> OttlaError | None:
         """Write answers in the order of the requests. Returns the first error."""
-        while (pending := await self._waiting.get()) is not None:
+        pending = await self._waiting.get()
+        while pending is not None:
             if pending.refusal is not None:
                 return pending.refusal
             offsets = []
@@ -136,9 +137,17 @@ class _PublishStream:
             if offsets:
                 published = self._publish.answer(pending.publishes, offsets, pending.began_ns)
                 response.published.CopyFrom(published)
-            await self._stream.write(response)
-            self._in_flight.release(pending.size)
+            pending = await self._write_and_take_next(response, pending.size)
         return None
+
+    async def _write_and_take_next(self, response: pb.StreamPublishResponse, size: int) -> _PendingPublish | None:
+        is_empty = self._waiting.empty()
+        following = None if is_empty else self._waiting.get_nowait()
+        if following is not None and all(outcome.done() for outcome in following.outcomes):
+            self._stream.expect_more()
+        await self._stream.write(response)
+        self._in_flight.release(size)
+        return await self._waiting.get() if is_empty else following
 
     def close(self) -> None:
         """Stop sending. The client must retry what was not answered."""
