@@ -2,13 +2,13 @@
 
 import asyncio
 from collections.abc import Callable
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.handlers.log.produce import MAX_RECORDS_PER_STEP, GrpcProduce
+from ottla.cluster.listeners.grpc.handlers.log.produce import MAX_IN_FLIGHT, MAX_RECORDS_PER_STEP, GrpcProduce
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.produce import MAX_PARTITIONS_PER_STEP, ProduceService
 from ottla.common.cpu_threads import CPU_THREADS
@@ -113,6 +113,23 @@ async def test_the_ready_responses_of_a_stream_share_a_write() -> None:
     stream = BufferingStream(pb.StreamProduceRequest(correlation_id=number) for number in range(3))
     await produce().stream(ANYBODY, stream_of("StreamProduce", stream))
     assert [[response.correlation_id for response in responses] for _, responses in stream.writes] == [[0, 1, 2]]
+
+
+@pytest.mark.virtual_time
+async def test_a_stream_is_not_read_while_its_client_takes_no_responses() -> None:
+    client_reads, count = asyncio.Event(), 3 * MAX_IN_FLIGHT
+
+    async def write(_response: object) -> None:
+        await client_reads.wait()
+
+    read = AsyncMock(side_effect=[*[pb.StreamProduceRequest()] * count, None])
+    stream = Mock(read=read, write=AsyncMock(side_effect=write))
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(produce().stream(ANYBODY, stream))
+        await asyncio.sleep(1)
+        assert read.call_count == MAX_IN_FLIGHT
+        client_reads.set()
+    assert stream.write.call_count == count
 
 
 def test_keys_and_values_can_be_text() -> None:

@@ -177,6 +177,10 @@ class _StreamSession:
     async def read(self, tasks: asyncio.TaskGroup) -> None:
         """Read and append requests until the client ends the stream."""
         while True:
+            if len(self._responses) >= MAX_IN_FLIGHT:
+                # Their requests no longer count as running, so nothing else stops a client that never reads.
+                self._idle.clear()
+                await self._idle.wait()
             await self._in_flight.wait_for_room()
             message = await self._stream.read()
             if message is None:
