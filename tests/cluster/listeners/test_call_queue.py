@@ -88,18 +88,34 @@ def test_calls_that_get_no_answer_block_others_only_for_a_while() -> None:
     assert (queue.admit_calls(5 + RUNNING_S).admitted, queue.next_expiry_s) == ([(str(READS), 0)], None)
 
 
-def test_a_slow_connection_waits_for_its_requests_and_blocks_no_other_one_of_its_client() -> None:
+def test_slow_requests_that_fit_into_the_memory_are_not_refused_and_block_no_call_of_their_connection() -> None:
+    queue = CallQueue[Call](1000, 100, BUDGET_BYTES)
+    add_calls(queue, "proxy", 100)
+    decisions = [queue.admit_calls(2 * step * READING_S) for step in range(5)]
+    assert [number for admitted, _ in decisions for _, number in admitted] == list(range(100))
+    add_call(queue, ("proxy", 100), 2 * STALLED_S)
+    assert queue.admit_calls(2 * STALLED_S) == ([("proxy", 100)], [])
+    assert len(queue) == 101
+
+
+def test_without_memory_stalled_requests_are_refused_first_and_then_the_newest_slow_ones() -> None:
+    queue, refused = CallQueue[Call](1000, 3, BUDGET_BYTES), []
+    for number, now_s in enumerate([0, 1, *(STALLED_S + second for second in range(1, 6))]):
+        add_call(queue, ("proxy", number), now_s)
+        admitted, too_slow = queue.admit_calls(now_s)
+        assert admitted == [("proxy", number)]
+        refused += too_slow
+    assert refused == [("proxy", 0), ("proxy", 4), ("proxy", 5)]
+
+
+def test_a_slow_connection_does_not_get_the_calls_of_another_one_refused() -> None:
     queue = CallQueue[Call](1000, READS, BUDGET_BYTES)
-    add_calls(queue, "anna@slow", 100)
-    decisions = [queue.admit_calls(second) for second in range(100)]
-    assert [(len(admitted), too_slow) for admitted, too_slow in decisions] == [(READS_OF_ONE_CLIENT, [])] + 99 * [
-        (0, [])
-    ]
-    add_calls(queue, "anna@fast", 1)
-    assert queue.admit_calls(100).admitted == [("anna@fast", 0)]
-    for call in decisions[0].admitted:
-        queue.note_request(call, 1000, 100, math.inf)
-    assert queue.admit_calls(100).admitted
+    add_calls(queue, "anna@slow", 200)
+    decisions = [queue.admit_calls(second) for second in range(3)]
+    add_calls(queue, "anna@other", 1)
+    decisions += [queue.admit_calls(second) for second in range(3, 6)]
+    assert ("anna@other", 0) in decisions[3].admitted
+    assert {connection for _, too_slow in decisions for connection, _ in too_slow} == {"anna@slow"}
 
 
 def test_slow_requests_are_bounded_and_the_oldest_ones_go_on_until_they_have_stalled() -> None:

@@ -15,7 +15,11 @@ The more calls run, the longer each takes (Little's law). So a call with little 
 so much that only as many run as the node answers in good time, at its present rate.
 
 Reservations expire. Otherwise the calls for a partition that cannot commit, or those of a frozen client, would block
-all others. A request that has not arrived by then is SLOW. It may still take memory, so their number is limited.
+all others. A request that has not arrived by then is SLOW. It may still take memory, so their number is limited:
+beyond it, stalled requests are refused first, and then the newest ones of the connection that has the most.
+
+Slow requests never stop the admission of other calls. A proxy sends the calls of many clients over one connection, and
+may be unable to send the rest of a slow request until the node has read a waiting one.
 """
 
 import enum
@@ -120,7 +124,6 @@ class CallQueue(Generic[T]):
     """The unanswered calls of one queue. Call `admit_calls` after each change, and at `next_expiry_s`."""
 
     def __init__(self, max_calls: int, max_slow_requests: int, budget_bytes: int) -> None:
-        """A connection that has a quarter of `max_slow_requests` must wait for them, so that none is refused."""
         self._max_calls = max_calls
         self._max_slow_requests = max_slow_requests
         self._entries: dict[T, _Entry[T]] = {}
@@ -180,9 +183,11 @@ class CallQueue(Generic[T]):
         while skipped < len(self._turns) and self._free_bytes >= MAX_RESERVED_BYTES:
             client = next(iter(self._turns))
             self._turns.move_to_end(client)
-            if (connection := self._next_connection(client)) is None:
+            if client.reserved_bytes >= MAX_SHARE_OF_FREE * self._free_bytes:
                 skipped += 1
                 continue
+            connection = next(iter(client.turns))
+            client.turns.move_to_end(connection)
             call, skipped = next(iter(connection.waiting)), 0
             entry = self._leave_state(call)
             entry.state, self._reading[call] = _State.READING, now_s + READING_S
@@ -190,14 +195,6 @@ class CallQueue(Generic[T]):
             client.last_place, client.last_wait_s = entry.place, now_s - entry.arrived_s
             admitted.append(call)
         return Decisions(admitted, too_slow)
-
-    def _next_connection(self, client: _Client[T]) -> _Connection[T] | None:
-        if client.reserved_bytes < MAX_SHARE_OF_FREE * self._free_bytes:
-            for connection in client.turns:
-                if 4 * connection.slow_requests < self._max_slow_requests:
-                    client.turns.move_to_end(connection)
-                    return connection
-        return None
 
     def _expire_reservations(self, now_s: float) -> list[T]:
         """Returns the slow calls that were removed."""
