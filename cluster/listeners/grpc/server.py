@@ -28,12 +28,16 @@ from ottla.cluster.settings.node_config import NodeConfig
 
 # Maximum request size: enough for a batch with its envelope and for several partitions.
 MAX_MESSAGE_BYTES = 32 << 20
+MAX_METADATA_BYTES = 16 << 10
 
 OPTIONS = [
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     # Responses are already limited to what their readers accept, and a long record only goes to a client that asks for
     # it.
     ("grpc.max_send_message_length", -1),
+    # Between these two limits, gRPC would refuse calls at random.
+    ("grpc.max_metadata_size", MAX_METADATA_BYTES),
+    ("grpc.absolute_max_metadata_size", MAX_METADATA_BYTES),
     ("grpc.so_reuseport", 0),
     # With the default, a call that has waited for half a minute gets CANCELLED, which no client retries.
     ("grpc.server_max_unrequested_time_in_server", 300),
