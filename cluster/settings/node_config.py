@@ -328,9 +328,18 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
             ge=10,
             le=1_000_000,
             description="How many unary calls may be unanswered in each queue of a gRPC listener. Further ones get "
-            "UNAVAILABLE. A node with less than 10 GB of memory allows one for each 256 KiB.",
+            "UNAVAILABLE. A node allows fewer if their windows (grpc.min.window.bytes) exceed a quarter of its memory.",
         ),
     ] = 40_000
+    grpc_min_window_bytes: Annotated[
+        int,
+        Meta(
+            ge=64 << 10,
+            le=4 << 20,
+            description="The smallest HTTP/2 window: how much of each gRPC call a client may send before the node "
+            "reads it. A larger one speeds up the streams of distant clients, but fewer unary calls can wait.",
+        ),
+    ] = 64 << 10
     grpc_burst_server_enable: Annotated[
         bool,
         Meta(

@@ -100,7 +100,8 @@ def _pending_options(soft_limit: int, hard_limit: int) -> Options:
 async def choose_server(config: NodeConfig, counters: GrpcQueueCounters) -> ServerFactory:
     """Return what creates the servers of a node's gRPC listeners."""
     if config.grpc_burst_server_enable and await can_serve_bursts():
-        return partial(burst_server, QueueLimits.of(config.queued_max_grpc_calls, usable_memory(config)), counters)
+        limits = QueueLimits.of(config.queued_max_grpc_calls, usable_memory(config), config.grpc_min_window_bytes)
+        return partial(burst_server, limits, counters)
     return partial(aio_server, config.queued_max_grpc_calls)
 
 

@@ -206,3 +206,9 @@ def test_the_requests_of_a_full_queue_take_at_most_a_quarter_of_the_memory(max_c
     limits = QueueLimits.of(max_calls, memory)
     assert min(max_calls, memory >> 18, 40_000) <= limits.max_calls <= min(max_calls, limits.max_pending_calls)
     assert limits.max_pending_calls * limits.window_bytes <= memory // 4
+
+
+def test_a_larger_window_shortens_the_queue() -> None:
+    usual, distant = QueueLimits.of(40_000, 2 << 30), QueueLimits.of(40_000, 2 << 30, 1 << 20)
+    assert (usual.window_bytes, usual.max_calls, usual.max_pending_calls) == (64 << 10, 8192, 8192)
+    assert (distant.window_bytes, distant.max_calls, distant.max_pending_calls) == (1 << 20, 512, 512)

@@ -76,10 +76,10 @@ class QueueLimits(NamedTuple):
     """For the admitted calls. Their copies take a few times as much."""
 
     @classmethod
-    def of(cls, max_calls: int, memory: int) -> "QueueLimits":
-        """Return the limits for the setting `queued.max.grpc.calls`, on a node with `memory` bytes."""
+    def of(cls, max_calls: int, memory: int, min_window_bytes: int = MIN_WINDOW_BYTES) -> "QueueLimits":
+        """Return the limits for `queued.max.grpc.calls` and `grpc.min.window.bytes`, on a node with `memory` bytes."""
         unread_bytes = memory // UNREAD_DIVISOR
-        window_bytes = min(max(unread_bytes // USUAL_CALLS, MIN_WINDOW_BYTES), MAX_WINDOW_BYTES)
+        window_bytes = min(max(unread_bytes // USUAL_CALLS, min_window_bytes), MAX_WINDOW_BYTES)
         windows = unread_bytes // window_bytes
         share_bytes = max(memory // READ_DIVISOR, MIN_BUDGET_BYTES)
         slow_requests, budget_bytes = share_bytes // MAX_RESERVED_BYTES, min(share_bytes, MAX_BUDGET_BYTES)
