@@ -3,6 +3,9 @@
 The library accepts connections in its own threads and cannot limit them by address, so one client could stall the node
 with handshakes. The relay gives such a listener the limits and the TLS of the other listeners. The library's server
 listens on a Unix socket, and serves only the calls of the relay's connections (docs/decisions, 0045).
+
+If the listener requires logins, the relay holds a connection's bytes until `ReadBudget` lets them pass, or until one of
+its calls has logged in.
 """
 
 import asyncio
@@ -10,6 +13,7 @@ import logging
 import os
 import resource
 import secrets
+import select
 import shutil
 import socket
 import sys
@@ -23,8 +27,9 @@ import grpc.aio
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.ports import ListenerError, ListeningPort, SocketSecurity
 from ottla.cluster.security.authentication.failure_budget import limited_address
+from ottla.cluster.security.authentication.read_budget import FIRST_BYTES, TURN_BYTES, TURN_INTERVAL_S, ReadBudget
 from ottla.cluster.security.fair_shares import FairShares
-from ottla.cluster.security.tls.tls_transport import client_certificate
+from ottla.cluster.security.tls.tls_transport import client_certificate, limit_read_ahead
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.node_log import get_logger
 
@@ -34,6 +39,9 @@ CHUNK_BYTES = 256 << 10
 """This much is relayed at a time. A connection holds at most about as much for each direction."""
 PENDING_MAX = 4096
 """Connections without a login or a certificate. Above it, the oldest one of the address with the most is closed."""
+HELD_BYTES_MAX = FIRST_BYTES + TURN_BYTES
+"""Further bytes of a connection without a login stay in its socket."""
+CLOSED_EVENT = getattr(select, "POLLRDHUP", select.POLLHUP)
 FILES_PER_CONNECTION = 3
 SERVER_SLACK = 256
 """The library's server accepts this many more connections than the relay, because it sees the relay's closes late."""
@@ -56,7 +64,7 @@ class GrpcRelay:
     def __init__(self, endpoint: Endpoint, security: SocketSecurity, login_timeout_s: float | None = None) -> None:
         """Bind the port; connections are refused until `start`. Raises ListenerError.
 
-        A connection without a login or a certificate is closed after `login_timeout_s`, unless that is None.
+        With `login_timeout_s`, a connection without a login or certificate is read slowly, and closed after that time.
         """
         self._login_timeout_s = login_timeout_s
         self._login_deadlines: dict[RelayedConnection, asyncio.TimerHandle] = {}
@@ -67,6 +75,8 @@ class GrpcRelay:
         self._connections_max = relayed_connections_max()
         self._connections: dict[str, RelayedConnection] = {}
         self._pending = FairShares[RelayedConnection]()
+        self._budget = ReadBudget[RelayedConnection]()
+        self._next_turns: asyncio.TimerHandle | None = None
         self._limited_log = RateLimitedLogger(log, LASTING_S)
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
         """The receive buffer of all connections."""
@@ -133,7 +143,33 @@ class GrpcRelay:
             if self._login_timeout_s is not None:
                 loop = asyncio.get_running_loop()
                 self._login_deadlines[connection] = loop.call_later(self._login_timeout_s, self._time_out, connection)
+                connection.start_holding()
         return inner
+
+    def request_bytes(self, connection: "RelayedConnection", count: int) -> int:
+        """Note that a connection without a login holds `count` more bytes. Returns how many it may pass on at once."""
+        granted = self._budget.request_bytes(connection, connection.address, count, asyncio.get_running_loop().time())
+        self._schedule_turns()
+        return granted
+
+    def _schedule_turns(self) -> None:
+        if self._next_turns is None and self._budget.has_waiting:
+            self._next_turns = asyncio.get_running_loop().call_later(TURN_INTERVAL_S, self._grant_turns)
+
+    def _grant_turns(self) -> None:
+        self._next_turns = None
+        self._close_abandoned()
+        for connection, count in self._budget.grant_turns(asyncio.get_running_loop().time()):
+            connection.pass_held(count)
+        self._schedule_turns()
+
+    def _close_abandoned(self) -> None:
+        """The event loop does not see the end of a connection that it does not read, so that would keep its place."""
+        connections, poll = {connection.fileno: connection for connection in self._login_deadlines}, select.poll()
+        for fileno in connections:
+            poll.register(fileno, CLOSED_EVENT)
+        for fileno, _ in poll.poll(0):
+            connections[fileno].abort()
 
     def _time_out(self, connection: "RelayedConnection") -> None:
         """Health checks need no login and end like this, too, so it is no reason for a warning."""
@@ -142,7 +178,10 @@ class GrpcRelay:
         connection.abort()
 
     def note_login(self, connection: "RelayedConnection") -> None:
-        """Keep a connection even if the listener is full, and after the login timeout."""
+        """Read a connection at full speed. Keep it even if the listener is full, and after the login timeout."""
+        if connection in self._login_deadlines:
+            self._budget.note_login(connection)
+            connection.stop_holding()
         self._end_pending(connection)
 
     def _end_pending(self, connection: "RelayedConnection") -> None:
@@ -153,6 +192,7 @@ class GrpcRelay:
     def forget_connection(self, connection: "RelayedConnection") -> None:
         """Stop serving the calls of a connection. Call it before its socket closes, which frees the socket's name."""
         self._end_pending(connection)
+        self._budget.forget_connection(connection)
         self._connections.pop(connection.name, None)
 
     def _new_socket_name(self) -> str:
@@ -192,9 +232,13 @@ class RelayedConnection(asyncio.BufferedProtocol):
         self._client: asyncio.Transport
         self._inner: socket.socket | None = None
         self._unsent = memoryview(b"")
+        self._held: bytearray | None = None
+        """While the connection needs a login: the client's bytes that wait for the budget. They follow `_unsent`."""
         self._paused: asyncio.TimerHandle | None = None
         """While the client reads too slowly: the timer that closes its connection."""
         self.name = self.host = self.address = ""
+        self.fileno: int
+        """Of the client's socket."""
         self.certificate = b""
         """The client's verified certificate as DER, if it has presented one."""
 
@@ -204,6 +248,9 @@ class RelayedConnection(asyncio.BufferedProtocol):
         self.host = (transport.get_extra_info("peername") or ("",))[0]
         self.address = limited_address(self.host)
         self.certificate = client_certificate(transport)
+        if transport.is_closing():
+            return
+        self.fileno = transport.get_extra_info("socket").fileno()
         self._inner = self._relay.connect_to_server(self)
         if self._inner is None:
             self._client.abort()
@@ -212,17 +259,51 @@ class RelayedConnection(asyncio.BufferedProtocol):
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         """Return the buffer for the client's bytes."""
-        return self._relay.scratch
+        scratch = self._relay.scratch
+        return scratch if self._held is None else scratch[: HELD_BYTES_MAX - len(self._held)]
 
     def buffer_updated(self, nbytes: int) -> None:
         """Pass the client's bytes on."""
         data = self._relay.scratch[:nbytes]
+        if self._held is None:
+            self._pass_on(data)
+        else:
+            self._held += data
+            self.pass_held(self._relay.request_bytes(self, nbytes))
+
+    def start_holding(self) -> None:
+        """Pass the client's bytes on only as the budget allows."""
+        self._held = bytearray()
+        limit_read_ahead(self._client, HELD_BYTES_MAX)
+
+    def pass_held(self, count: int) -> None:
+        """Pass the first `count` held bytes on."""
+        assert self._held is not None
+        if count:
+            self._pass_on(memoryview(self._held[:count]))
+            del self._held[:count]
+        self._pause_or_resume_reading()
+
+    def stop_holding(self) -> None:
+        """Pass all held bytes on, and later ones as they arrive."""
+        assert self._held is not None
+        self.pass_held(len(self._held))
+        self._held = None
+        limit_read_ahead(self._client, CHUNK_BYTES)
+
+    def _pause_or_resume_reading(self) -> None:
+        if self._unsent or len(self._held or b"") >= HELD_BYTES_MAX:
+            self._client.pause_reading()
+        elif not self._client.is_closing():
+            self._client.resume_reading()
+
+    def _pass_on(self, data: memoryview) -> None:
         if self._unsent:
             self._unsent = memoryview(b"".join((self._unsent, data)))
-        elif (sent := self._send_to_server(data)) < nbytes:
+        elif (sent := self._send_to_server(data)) < len(data):
             assert self._inner is not None
             self._unsent = memoryview(bytes(data[sent:]))
-            self._client.pause_reading()
+            self._pause_or_resume_reading()
             self._loop.add_writer(self._inner.fileno(), self._send_rest)
 
     def _send_rest(self) -> None:
@@ -231,8 +312,7 @@ class RelayedConnection(asyncio.BufferedProtocol):
         if not self._unsent:
             self._unsent = memoryview(b"")
             self._loop.remove_writer(self._inner.fileno())
-            if not self._client.is_closing():
-                self._client.resume_reading()
+            self._pause_or_resume_reading()
 
     def _send_to_server(self, data: memoryview) -> int:
         """Return how many bytes are done. After the server has closed they are dropped, and the reader sees the end."""

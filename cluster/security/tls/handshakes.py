@@ -131,8 +131,7 @@ class TlsConnection(asyncio.BufferedProtocol):
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         """Return the buffer for encrypted bytes."""
-        scratch = self._acceptor.scratch
-        return scratch[:READ_BYTES] if self._transport is None else scratch
+        return self._acceptor.scratch[: READ_BYTES if self._transport is None else self._transport.receive_bytes]
 
     def buffer_updated(self, nbytes: int) -> None:
         """Decrypt the received bytes, or continue the handshake with them."""

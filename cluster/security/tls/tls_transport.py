@@ -46,6 +46,8 @@ class TlsTransport(asyncio.Transport):
         """All connections share the buffer `scratch`. `principal` is that of the client's certificate."""
         super().__init__()
         self.principal = principal
+        self.receive_bytes = CHUNK_BYTES
+        """This much is taken from the socket at a time. It stays in memory while the protocol pauses."""
         self._socket = socket
         self._tls, self._incoming, self._outgoing = session
         self._protocol = cast("asyncio.Protocol", protocol)
@@ -227,6 +229,12 @@ class TlsTransport(asyncio.Transport):
         self._backlog.clear()
         self._backlog_bytes = 0
         self._protocol.connection_lost(error)
+
+
+def limit_read_ahead(transport: asyncio.BaseTransport, size: int) -> None:
+    """Limit the bytes that a connection receives before its protocol takes them. Without TLS there are none."""
+    if isinstance(transport, TlsTransport):
+        transport.receive_bytes = size
 
 
 def certified_principal(transport: asyncio.BaseTransport) -> str:

@@ -26,6 +26,7 @@ from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers import grpc_relay
 from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.peers.ports import ListenerError
+from ottla.cluster.security.authentication import read_budget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic
@@ -228,10 +229,10 @@ async def test_a_connection_without_a_login_ends_after_the_login_timeout(
 
 @asynccontextmanager
 async def relaying(
-    security: ListenerSecurity, context: ssl.SSLContext | None = None
+    security: ListenerSecurity, context: ssl.SSLContext | None = None, login_timeout_s: float | None = None
 ) -> AsyncIterator[tuple[GrpcRelay, Streams, socket.socket]]:
     """Yield a relay without a gRPC server, a client's connection, and its socket at the server's side."""
-    loop, relay = asyncio.get_running_loop(), GrpcRelay(ENDPOINT, security)
+    loop, relay = asyncio.get_running_loop(), GrpcRelay(ENDPOINT, security, login_timeout_s)
     async with asyncio.timeout(LIMIT_S), AsyncExitStack() as stack:
         listening = stack.enter_context(socket.socket(socket.AF_UNIX))
         listening.setblocking(False)
@@ -272,6 +273,51 @@ def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
             relay._close_connections()
             assert await client[0].read() == b"GOAWAY"
             assert await inner[0].read() == b""
+
+    loop.run(run())
+
+
+@pytest.fixture
+def _budget_for_one_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(read_budget, "BURST_BYTES", read_budget.TURN_BYTES)
+    monkeypatch.setattr(read_budget, "LATER_BYTES_PER_S", 0)
+
+
+@LOOPS
+@pytest.mark.parametrize("has_tls", [True, False], ids=["TLS", "plain"])
+@pytest.mark.usefixtures("_budget_for_one_turn")
+def test_bytes_beyond_the_budget_wait_for_a_login(certs: CertificateFolder, loop: Any, has_tls: bool) -> None:
+    data = random.Random(1).randbytes(1 << 20)
+    ends = (secured(certs, "GRPC"), client_context(certs.ca)) if has_tls else (ListenerSecurity(), None)
+
+    async def run() -> None:
+        async with relaying(ends[0], ends[1], 2 * LIMIT_S) as (relay, (_, writer), accepted):
+            (relayed,) = relay._connections.values()
+            client: Any = relayed._client
+            writer.write(data)
+            await until(lambda: not client.is_reading() and select.select([accepted], [], [], 0)[0])
+            received = accepted.recv(len(data))
+            assert len(received) <= grpc_relay.HELD_BYTES_MAX
+            assert not has_tls or client._incoming.pending <= grpc_relay.HELD_BYTES_MAX
+            relay.note_login(relayed)
+            while len(received) < len(data):
+                received += await asyncio.get_running_loop().sock_recv(accepted, len(data))
+            assert received == data
+
+    loop.run(run())
+
+
+@LOOPS
+@pytest.mark.needs("linux")
+@pytest.mark.usefixtures("_budget_for_one_turn")
+def test_a_client_that_disconnects_no_longer_waits_for_the_budget(loop: Any) -> None:
+    async def run() -> None:
+        async with relaying(ListenerSecurity(), None, 2 * LIMIT_S) as (relay, (_, writer), _):
+            (relayed,) = relay._connections.values()
+            writer.write(bytes(2 * grpc_relay.HELD_BYTES_MAX + 1))
+            await until(lambda: relay._budget.has_waiting and not relayed._client.is_reading())
+            writer.close()
+            await until(lambda: not relay._connections and not relay._budget.has_waiting)
 
     loop.run(run())
 
