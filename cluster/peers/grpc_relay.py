@@ -41,6 +41,8 @@ PENDING_MAX = 4096
 """Connections without a login or a certificate. Above it, the oldest one of the address with the most is closed."""
 HELD_BYTES_MAX = FIRST_BYTES + TURN_BYTES
 """Further bytes of a connection without a login stay in its socket."""
+REFUSAL_S = 0.25
+"""The time for a refusal to reach its client before the relay closes the connection."""
 CLOSED_EVENT = getattr(select, "POLLRDHUP", select.POLLHUP)
 FILES_PER_CONNECTION = 3
 SERVER_SLACK = 256
@@ -184,6 +186,15 @@ class GrpcRelay:
             connection.stop_holding()
         self._end_pending(connection)
 
+    def note_failed_login(self, connection: "RelayedConnection") -> None:
+        """Close a connection soon if its next login would have to wait behind the rest of a large refused request."""
+        if connection in self._login_deadlines:
+            asyncio.get_running_loop().call_later(REFUSAL_S, self._close_if_full, connection)
+
+    def _close_if_full(self, connection: "RelayedConnection") -> None:
+        if connection in self._login_deadlines and connection.is_full:
+            connection.abort()
+
     def _end_pending(self, connection: "RelayedConnection") -> None:
         self._pending.discard_item(connection.address, connection)
         if (deadline := self._login_deadlines.pop(connection, None)) is not None:
@@ -291,8 +302,13 @@ class RelayedConnection(asyncio.BufferedProtocol):
         self._held = None
         limit_read_ahead(self._client, CHUNK_BYTES)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether it holds as many bytes as it may before a login."""
+        return len(self._held or b"") >= HELD_BYTES_MAX
+
     def _pause_or_resume_reading(self) -> None:
-        if self._unsent or len(self._held or b"") >= HELD_BYTES_MAX:
+        if self._unsent or self.is_full:
             self._client.pause_reading()
         elif not self._client.is_closing():
             self._client.resume_reading()

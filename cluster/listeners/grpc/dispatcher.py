@@ -1,7 +1,8 @@
 """The steps of a call of ottla.v1, in their order. `table.py` says what each step does for each method.
 
-Both gRPC servers, the simulator and the calls that a console forwards enter at `serve_unary` or `serve_stream`. The
-HTTP listener has its own logins, formats and status codes, and enters at `answer_request`.
+A node runs one of two gRPC servers: our burst server (`transport/`), or grpc.aio's as a fallback. Both enter at
+`serve_unary` or `serve_stream`, and so do the simulator and the calls that a console forwards. The HTTP listener has
+its own logins, formats and status codes, and enters at `answer_request`.
 
 Steps and handlers refuse a call by raising an OttlaError, which the last step sends to the client. A call is cancelled
 at any step when its client leaves or its deadline passes.
@@ -80,7 +81,7 @@ class Dispatcher:
                 await throttle.wait_for_quota(DELAY_MAX_S)
 
             # 6. Authorization. The guard calls the handler, because it may remove denied items from the request and
-            # hidden ones from the response.
+            # hidden ones from the response. A row without a guard says who checks the rights instead.
             if method.guard is not None and self._authorizer.enabled:
                 work = method.guard(RequestAccess(self._authorizer, caller, method.name), request, handler)
             else:
@@ -89,7 +90,7 @@ class Dispatcher:
             # 7. Handler. Its time and the call's bytes count towards the quota.
             response: Message = await (work if throttle is None else throttle.run_and_charge(request, work))
         except OttlaError as error:
-            # 8. Metrics: the error of the whole call, or else those of the response's items.
+            # 8. Metrics: an error of steps 5 to 7, or else those of the response's items.
             self._metrics.count_error(error)
             raise
         finally:
@@ -122,6 +123,7 @@ class Dispatcher:
                 except OttlaError as error:
                     self._metrics.count_error(error)
                     raise
+                # The handler took an invalid message for the end, so that it could answer the earlier ones.
                 stream.raise_decoding_error()
         except OttlaError as error:
             # 7. Translation of errors, to a gRPC status with details.

@@ -63,7 +63,11 @@ class SecureLogins(Logins):
         header = next((value for key, value in metadata if key == "authorization"), "")
         caller = Caller(ANONYMOUS, connection.host, "", self.listener)
         presented = PresentedCredentials(connection.name, header, connection.certificate)
-        login = await login_of_call(self.security, caller, presented)
+        try:
+            login = await login_of_call(self.security, caller, presented)
+        except (LoginFailedError, LoginUnavailableError):
+            self.relay.note_failed_login(connection)
+            raise
         self.relay.note_login(connection)
         caller = caller._replace(principal=login.principal)
         set_caller(caller)

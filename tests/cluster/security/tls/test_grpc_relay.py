@@ -31,6 +31,7 @@ from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic
 from tests.support.certificates import client_context, new_certificates
+from tests.support.clocks import skip_loop_time
 from tests.support.dispatchers import open_dispatcher
 from tests.support.grpc_servers import BOTH_SERVERS, OWN_CONNECTION
 from tests.support.timeouts import LIMIT_S
@@ -225,6 +226,25 @@ async def test_a_connection_without_a_login_ends_after_the_login_timeout(
         deadline._run()
         assert set(relay._connections) == kept
         await refused.wait_for_state_change(grpc.ChannelConnectivity.READY)
+
+
+@BOTH_SERVERS
+@pytest.mark.usefixtures("_budget_for_one_turn")
+async def test_the_next_login_does_not_wait_behind_a_large_refused_request(
+    new_server: ServerFactory, certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(grpc_relay, "REFUSAL_S", LIMIT_S / 4)
+    security = secured(certs, "GRPC", "listener.security.protocol.map=GRPC:SASL_SSL")
+    security.sasl = security.sasl._replace(login_timeout_ms=int(2000 * LIMIT_S))
+    security.authenticator = LoginsLab(security.sasl).authenticator
+    async with serving(new_server, security) as relay, channel_to(relay, certs.ca.read_bytes()) as channel:
+        call: Any = channel.unary_unary("/ottla.v1.AdminService/DescribeCluster")
+        refused = call(bytes(900_000), metadata=[("authorization", basic("bob", "wrong"))])
+        assert await refused.code() == grpc.StatusCode.UNAUTHENTICATED
+        await until(lambda: all(connection.is_full for connection in relay._connections.values()))
+        skip_loop_time(grpc_relay.REFUSAL_S)
+        await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
+        await call(b"", metadata=[("authorization", basic("bob", "bob-secret"))])
 
 
 @asynccontextmanager
