@@ -3,8 +3,9 @@
 The leader samples its partitions at a fixed interval, so appends and acknowledgements cost nothing. It counts samples
 instead of time, so a pause of its own process or host makes nobody late. Heartbeats carry the result to the controller.
 
-A follower that stores records at a good rate is *busy*, however far behind it is. It is never reported: under such a
-load another leader would do no better, and the change would lose the records that were written with acks=1.
+A follower that works through a backlog at a good rate is *busy*, however far behind it is. It is never reported: under
+such a load another leader would do no better, and the change would lose the records that were written with acks=1.
+A follower that stalls and then catches up at once has no backlog, so the load does not explain its delay.
 """
 
 from collections import deque
@@ -20,7 +21,14 @@ LATE_SAMPLES = 2
 RECENT_SAMPLES = 20
 """`Lateness.recent_ms` covers so many samples."""
 BUSY_BYTES, BUSY_SAMPLES = 512 << 10, 4
-"""A follower is busy if it has acknowledged so many bytes within so many samples."""
+"""A follower is busy if it has acknowledged so many bytes within so many samples, and as many were still in flight."""
+
+
+class StreamProgress(NamedTuple):
+    """The bytes that a follower has acknowledged since the last sample, and those that it has yet to acknowledge."""
+
+    acked_bytes: int
+    unacked_bytes: int
 
 
 class _Wait(NamedTuple):
@@ -94,15 +102,17 @@ class LateReplicas:
     def _is_busy(self, node_id: int) -> bool:
         return sum(sample.get(node_id, 0) for sample in self._acked_bytes) >= BUSY_BYTES
 
-    def end_sample(self, running: Container[int], acked_bytes: Mapping[int, int]) -> None:
+    def end_sample(self, running: Container[int], streams: Mapping[int, StreamProgress]) -> None:
         """Update `lateness`.
 
         Args:
             running: A broker that is not running is left to its lease, and returns without a history.
-            acked_bytes: What each follower has acknowledged since the last sample.
+            streams: By follower.
         """
         self._recent.append(self._late)
-        self._acked_bytes.append(acked_bytes)
+        self._acked_bytes.append(
+            {node_id: stream.acked_bytes for node_id, stream in streams.items() if stream.unacked_bytes >= BUSY_BYTES}
+        )
         recently_late = set[int]().union(*self._recent)
         excused = set(filter(self._is_busy, recently_late))
         if excused:

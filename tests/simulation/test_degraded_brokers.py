@@ -501,6 +501,18 @@ async def test_a_busy_leader_whose_links_go_bad_is_replaced(kind: ImpairmentKind
         assert cluster.partition().leader != leader
 
 
+async def test_a_follower_that_stalls_under_a_load_that_it_can_take_is_not_busy() -> None:
+    async with running() as cluster, asyncio.TaskGroup() as tasks:
+        victim = await with_victim(cluster, "follower")
+        writing = tasks.create_task(cluster.seconds_until_fast(16, interval_s=0.2, size=80_000))
+        while not writing.done():
+            cluster.slow_disk(victim, 2.5)
+            await asyncio.sleep(0.3)
+            cluster.node(victim).disk.sync_seconds = FAST_SYNC_S
+            await asyncio.sleep(3)
+        assert 0 < writing.result() <= RECOVERY_S
+
+
 @CI
 async def test_an_overload_of_all_links_does_not_rotate_the_leader() -> None:
     async with running() as cluster:
