@@ -48,7 +48,7 @@ async def grpc_listeners(bootstrap: str) -> str:
     """
     addresses: list[str] = []
     silent: list[str] = []
-    without_grpc: list[str] = []
+    problems: list[str] = []
     for address in (part.strip() for part in bootstrap.split(",") if part.strip()):
         try:
             async with asyncio.timeout(TIMEOUT_S):
@@ -56,19 +56,22 @@ async def grpc_listeners(bootstrap: str) -> str:
         except (ConnectionResetError, BrokenPipeError, ssl.SSLError):
             # A gRPC listener with TLS ends connections that do not announce HTTP/2.
             addresses.append(address)
+        except ConnectionAbortedError as error:
+            # Something listens there, but has ended the TLS handshake.
+            problems.append(f"{address}: {error}")
         except OSError as error:
             silent.append(f"{address}: {error.strerror or error}")
         except (WireError, TimeoutError, asyncio.IncompleteReadError, struct.error, ValueError):
             addresses.append(address)
         else:
             if problem := await _grpc_problem(listener.address, cluster_id):
-                without_grpc.append(_listener_to_add(address, listener, problem))
+                problems.append(_listener_to_add(address, listener, problem))
             else:
                 addresses.append(listener.address)
     if addresses:
         return ",".join(addresses)
-    if without_grpc:
-        raise NoBrokerError(without_grpc[0])
+    if problems:
+        raise NoBrokerError(problems[0])
     raise _NotListeningError(f"no broker responds ({'; '.join(silent)})")
 
 

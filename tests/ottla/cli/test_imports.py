@@ -26,7 +26,11 @@ OTHER_COMMANDS = {"ottla.cli.bench", "ottla.cli.groups", "ottla.cli.reassign", "
     ("line", "error", "unused"),
     [
         ("topics list --client-config missing.toml", "missing.toml", {"ottla.cluster", "ottla.cli.records", "rich"}),
-        ("kafka-topics --list --bootstrap-server 127.0.0.1:1", "no broker responds", {"pydantic", "ottla.cli.topics"}),
+        (
+            "kafka-topics --list --bootstrap-server 127.0.0.1:1 --client-config missing.toml",
+            "missing.toml",
+            {"pydantic", "ottla.cli.topics"},
+        ),
         ("server --set node.id=one", "node.id", {"pydantic", "ottla.cli.topics"}),
     ],
 )
