@@ -5,7 +5,6 @@ from unittest import mock
 
 import pytest
 
-from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
@@ -16,12 +15,6 @@ from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.transactions.clients import RawProducer
 
 pytestmark = pytest.mark.virtual_time
-
-
-@pytest.fixture(autouse=True)
-def crashes_leave_nothing_to_verify(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise most logs would be copied again for that reason, which would hide a fault in the rules tested here."""
-    monkeypatch.setattr(Partition, "offsets_to_verify", range(0))
 
 
 async def compact(cluster: ReplicatedTopic, rounds: int = 3) -> None:

@@ -16,8 +16,8 @@ import grpc
 import grpc.aio
 import kafka
 import pytest
-from google.protobuf.descriptor_pool import Default
 from grpc_health.v1 import health_pb2, health_pb2_grpc
+from grpc_reflection.v1alpha import reflection_pb2
 from kafka.net.sasl.oauth import AbstractTokenProvider
 
 import ottla
@@ -165,7 +165,7 @@ def test_the_sdk_logs_in_with_a_password_a_token_or_a_certificate(node: LoginNod
 
 def test_every_grpc_method_but_health_refuses_before_it_reads_a_message(node: LoginNode) -> None:
     """The client never sends a message here, so a node that waited for one would not answer."""
-    services = [Default().FindServiceByName(name) for name in (*SERVICES, "grpc.reflection.v1alpha.ServerReflection")]
+    services = [*SERVICES.values(), reflection_pb2.DESCRIPTOR.services_by_name["ServerReflection"]]
     paths = [f"/{service.full_name}/{method.name}" for service in services for method in service.methods]
 
     async def run() -> None:
