@@ -56,7 +56,7 @@ class Dispatcher:
             data = await context.read()
 
             # 3. Decoding. The bytes are freed, because the call may take long.
-            request = decode_request(method.request_type, data)
+            request = await decode_request(method.request_type, data)
             del data
 
             # 4. Limits, 5. quota, 6. authorization, 7. handler and 8. metrics follow below.
@@ -111,7 +111,7 @@ class Dispatcher:
 
                 if not method.descriptor.client_streaming:
                     # The only request takes steps 3 to 8 of a unary call instead.
-                    request = decode_request(method.request_type, await context.read())
+                    request = await decode_request(method.request_type, await context.read())
                     await self.answer_request(method, caller, request, lambda allowed: handler(allowed, stream))
                     return
 

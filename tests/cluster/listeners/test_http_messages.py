@@ -1,5 +1,6 @@
 """HTTP bodies follow protobuf's JSON mapping; anything else is rejected."""
 
+import asyncio
 import json
 from contextlib import suppress
 from typing import Any
@@ -11,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ottla.cluster.listeners.grpc.limits import item_limits
+from ottla.cluster.listeners.grpc.limits.decoding import decode_request
 from ottla.cluster.listeners.grpc.limits.item_limits import TooManyItemsError, check_json, check_proto
 from ottla.cluster.listeners.http.message_formats import FORMS
 from ottla.errors import OttlaError
@@ -134,3 +136,12 @@ def test_json_names_do_not_depend_on_the_locale() -> None:
     file = FileDescriptorProto.FromString(pb.DESCRIPTOR.serialized_pb)
     names = {each.name: each.json_name for kind in file.message_type for each in kind.field if "_i" in each.name}
     assert names == {"ack_id": "ackId", "instance_id": "instanceId", "request_id": "requestId"}
+
+
+async def test_other_tasks_run_while_the_items_of_a_grpc_request_are_counted() -> None:
+    request, has_run = pb.PublishRequest(topic="t"), asyncio.Event()
+    request.records.add()
+    asyncio.get_running_loop().call_soon(has_run.set)
+    with pytest.raises(TooManyItemsError):
+        await decode_request(pb.PublishRequest, request.SerializeToString() * 200_000)
+    assert has_run.is_set()

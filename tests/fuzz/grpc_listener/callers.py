@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from typing import Any, ClassVar, NoReturn, Protocol
 
 import grpc
@@ -29,7 +29,7 @@ class Caller(Protocol):
     BEGIN: ClassVar[str]
     """The prefix of its tasks' names. It starts with OWN if the node's work runs in other tasks."""
 
-    async def make(self, call: Call) -> grpc.StatusCode | None: ...
+    def make(self, call: Call) -> Coroutine[Any, Any, grpc.StatusCode | None]: ...
 
 
 class Insider:
@@ -41,10 +41,13 @@ class Insider:
         self._services = services
         self._members = members
 
-    async def make(self, call: Call) -> grpc.StatusCode | None:
+    def make(self, call: Call) -> Coroutine[Any, Any, grpc.StatusCode | None]:
         """Call the handler. If the caller leaves first, the handler is cancelled and must end."""
+        # The context encodes the requests, which is the client's work and must not count as the node's.
+        return self._serve(call, _Context(call))
+
+    async def _serve(self, call: Call, context: "_Context") -> grpc.StatusCode | None:
         handler = function_of(find_handler(self._services, METHODS[call.method.name].path))
-        context = _Context(call)
         leaving = asyncio.timeout(call.max_wait_s)
         try:
             async with leaving:
@@ -66,7 +69,7 @@ class _Context:
 
     def __init__(self, call: Call) -> None:
         self._call = call
-        self._messages = deque(call.requests)
+        self._messages = deque(request.SerializeToString() for request in call.requests)
         self._loop = asyncio.get_running_loop()
         self._ends_s = self._loop.time() + call.max_wait_s
         self._taken = 0
@@ -88,7 +91,7 @@ class _Context:
     async def read(self) -> object:
         await asyncio.sleep(0)
         if self._messages:
-            return self._messages.popleft().SerializeToString()
+            return self._messages.popleft()
         if not self._call.ends_side:
             await self._silence()
         return grpc.aio.EOF

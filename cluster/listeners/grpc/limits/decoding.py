@@ -3,21 +3,24 @@
 Decoding runs on the event loop: 32 MiB of empty records would block it for seconds and take gigabytes.
 """
 
+import asyncio
+
 from google.protobuf.message import DecodeError, Message
 
-from ottla.cluster.listeners.grpc.limits.item_limits import check_proto
+from ottla.cluster.listeners.grpc.limits.item_limits import check_proto_in_steps
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 CHECKED_BYTES = 256 << 10
 """Shorter requests are not checked: they cannot contain many more items than allowed."""
 
 
-def decode_request(kind: type[Message], data: object) -> Message:
+async def decode_request(kind: type[Message], data: object) -> Message:
     """Decode the result of a read, which is bytes or EOF. Raises InvalidRequestError, TooManyItemsError."""
     if not isinstance(data, bytes):
         raise InvalidRequestError("the call has ended without its request")
     if len(data) > CHECKED_BYTES:
-        check_proto(data, kind)
+        for _ in check_proto_in_steps(data, kind):
+            await asyncio.sleep(0)
     try:
         return kind.FromString(data)
     except DecodeError:

@@ -2,6 +2,7 @@
 memory, and two bytes of protobuf a hundred.
 """
 
+from collections.abc import Iterator
 from functools import cache
 from typing import cast
 
@@ -15,9 +16,12 @@ ITEMS_MAX = 200_000
 """Enough for 10,000 records with five headers each."""
 FIELDS_MAX = 100_000
 """Maximum number of fields that are counted one by one, which takes some 50 ms."""
+FIELDS_PER_STEP = 10_000
 VARINT_MAX = 10
 
 Body = bytes | bytearray
+_MessageFields = dict[int, "_MessageFields"]
+"""The fields of a message that are messages themselves, by tag."""
 
 
 class TooManyItemsError(OttlaError):
@@ -42,12 +46,18 @@ def check_json(body: Body) -> None:
 
 def check_proto(body: Body, kind: type[Message]) -> None:
     """Raise TooManyItemsError if a protobuf body has too many items, and InvalidRequestError if it is malformed."""
+    for _ in check_proto_in_steps(body, kind):
+        pass
+
+
+def check_proto_in_steps(body: Body, kind: type[Message]) -> Iterator[None]:
+    """Like `check_proto`, but yield whenever the caller should let the event loop run."""
     descriptor = cast("Descriptor", kind.DESCRIPTOR)
     if sum(map(body.count, _tag_bytes(descriptor))) <= FIELDS_MAX:
         # Each item begins with one of these bytes. Counting every field would cost more than decoding the message.
         return
     try:
-        _count(body, 0, len(body), descriptor, FIELDS_MAX)
+        yield from _count(body, _message_fields(descriptor))
     except IndexError:
         raise InvalidRequestError(f"the body is not a valid {descriptor.full_name}") from None
 
@@ -71,14 +81,29 @@ def _tag_bytes(kind: Descriptor) -> frozenset[bytes]:
     return frozenset(marks)
 
 
-def _count(body: Body, position: int, end: int, kind: Descriptor, left: int) -> int:
-    """Count the fields between two positions. Returns how many more are allowed. Raises IndexError if a field is
-    truncated.
-    """
-    while position < end:
-        if not left:
+@cache
+def _message_fields(kind: Descriptor) -> _MessageFields:
+    """A lookup in the descriptor would cost several times as much as counting a field. No request type is recursive."""
+    return {
+        field.number << 3 | WITH_LENGTH: _message_fields(field.message_type)
+        for field in kind.fields
+        if field.message_type is not None
+    }
+
+
+def _count(body: Body, messages: _MessageFields) -> Iterator[None]:
+    """Count the fields at all depths. Raises TooManyItemsError, and IndexError if a field is truncated."""
+    position, end, count = 0, len(body), 0
+    outer: list[tuple[int, _MessageFields]] = []
+    while position < end or outer:
+        if position >= end:
+            position = end
+            end, messages = outer.pop()
+            continue
+        if (count := count + 1) > FIELDS_MAX:
             raise _too_many(FIELDS_MAX)
-        left -= 1
+        if not count % FIELDS_PER_STEP:
+            yield
         tag, position = _varint(body, position)
         wire = tag & 7
         if wire == VARINT:
@@ -87,19 +112,21 @@ def _count(body: Body, position: int, end: int, kind: Descriptor, left: int) -> 
             size, position = _varint(body, position)
             if size > end - position:
                 raise IndexError
-            field = kind.fields_by_number.get(tag >> 3)
-            if field is not None and field.message_type is not None:
-                left = _count(body, position, position + size, field.message_type, left)
-            position += size
+            if tag in messages:
+                outer.append((end, messages))
+                end, messages = position + size, messages[tag]
+            else:
+                position += size
         elif wire in (EIGHT_BYTES, FOUR_BYTES):
             position += 8 if wire == EIGHT_BYTES else 4
         elif wire not in (GROUP, GROUP_END):
             raise IndexError
-    return left
 
 
 def _varint(body: Body, position: int) -> tuple[int, int]:
     """Return a number and the position after it."""
+    if body[position] < 128:
+        return body[position], position + 1
     value = 0
     for shift in range(VARINT_MAX):
         byte = body[position + shift]
