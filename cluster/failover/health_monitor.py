@@ -170,7 +170,7 @@ class HealthMonitor:
             # Without a lease this node may lead nothing by now, so its waits say nothing about the others.
             brokers = self._metadata.image.brokers if self._lease.holds else {}
             running = [node_id for node_id, broker in brokers.items() if broker.eligible]
-            late_replicas.end_sample(running, self._replicas.take_progress())
+            late_replicas.end_sample(running, self._replicas.take_acked_bytes())
 
     def _is_live_peer(self, node_id: int) -> bool:
         broker = self._metadata.image.brokers.get(node_id)

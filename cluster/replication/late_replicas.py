@@ -21,14 +21,7 @@ LATE_SAMPLES = 2
 RECENT_SAMPLES = 20
 """`Lateness.recent_ms` covers so many samples."""
 BUSY_BYTES, BUSY_SAMPLES = 512 << 10, 4
-"""A follower is busy if it has acknowledged so many bytes within so many samples, and as many were still in flight."""
-
-
-class StreamProgress(NamedTuple):
-    """The bytes that a follower has acknowledged since the last sample, and those that it has yet to acknowledge."""
-
-    acked_bytes: int
-    unacked_bytes: int
+"""A follower is busy if it has acknowledged so many bytes within so many samples, without catching up."""
 
 
 class _Wait(NamedTuple):
@@ -36,6 +29,8 @@ class _Wait(NamedTuple):
 
     offset: int
     samples: int
+    log_end_offset: int
+    """The leader's, at the latest of these samples."""
 
 
 class LateReplicas:
@@ -50,6 +45,8 @@ class LateReplicas:
         self._next_waits: dict[tuple[Hashable, int, int], _Wait] = {}
         self._late: set[int] = set()
         self._holding_up: set[int] = set()
+        self._with_backlog: set[int] = set()
+        """The replicas that still lack a record which the leader had at the previous sample."""
         self._recent: deque[set[int]] = deque(maxlen=RECENT_SAMPLES)
         self._acked_bytes: deque[Mapping[int, int]] = deque(maxlen=BUSY_SAMPLES)
 
@@ -86,33 +83,35 @@ class LateReplicas:
                     # A bad link may be why it was sent nothing. For other followers, the cause is in this partition
                     # (a throttle, damage, a log that cannot be opened), and must not shrink the ISRs of the others.
                     due_offset = max(due_offset, min(end_offset + 1, log_end_offset))
-            if end_offset < due_offset and self._is_late(
-                (identity, state.leader_epoch, replica), end_offset, due_offset
-            ):
-                self._late.add(replica)
-                if holds_up:
-                    self._holding_up.add(replica)
+            if end_offset < due_offset:
+                key = (identity, state.leader_epoch, replica)
+                if self._note_wait(key, end_offset, _Wait(due_offset, 0, log_end_offset)).samples >= LATE_SAMPLES:
+                    self._late.add(replica)
+                    if holds_up:
+                        self._holding_up.add(replica)
 
-    def _is_late(self, key: tuple[Hashable, int, int], end_offset: int, due_offset: int) -> bool:
-        old = self._waits.get(key)
-        wait = _Wait(due_offset, 0) if old is None or end_offset >= old.offset else _Wait(old.offset, old.samples + 1)
+    def _note_wait(self, key: tuple[Hashable, int, int], end_offset: int, wait: _Wait) -> _Wait:
+        """Continue the wait of the previous sample, or begin `wait` if that one is over."""
+        if (old := self._waits.get(key)) is not None:
+            if end_offset < old.log_end_offset:
+                self._with_backlog.add(key[-1])
+            if end_offset < old.offset:
+                wait = _Wait(old.offset, old.samples + 1, wait.log_end_offset)
         self._next_waits[key] = wait
-        return wait.samples >= LATE_SAMPLES
+        return wait
 
     def _is_busy(self, node_id: int) -> bool:
         return sum(sample.get(node_id, 0) for sample in self._acked_bytes) >= BUSY_BYTES
 
-    def end_sample(self, running: Container[int], streams: Mapping[int, StreamProgress]) -> None:
+    def end_sample(self, running: Container[int], acked_bytes: Mapping[int, int]) -> None:
         """Update `lateness`.
 
         Args:
             running: A broker that is not running is left to its lease, and returns without a history.
-            streams: By follower.
+            acked_bytes: What each follower has acknowledged since the previous sample.
         """
         self._recent.append(self._late)
-        self._acked_bytes.append(
-            {node_id: stream.acked_bytes for node_id, stream in streams.items() if stream.unacked_bytes >= BUSY_BYTES}
-        )
+        self._acked_bytes.append({node_id: acked_bytes.get(node_id, 0) for node_id in self._with_backlog})
         recently_late = set[int]().union(*self._recent)
         excused = set(filter(self._is_busy, recently_late))
         if excused:
@@ -130,4 +129,4 @@ class LateReplicas:
             for node_id in sorted(recently_late - excused)
         }
         self._waits = {key: wait for key, wait in self._next_waits.items() if key[-1] in running}
-        self._next_waits, self._late, self._holding_up = {}, set(), set()
+        self._next_waits, self._late, self._holding_up, self._with_backlog = {}, set(), set(), set()

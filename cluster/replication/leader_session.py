@@ -45,7 +45,6 @@ from ottla.cluster.replication.frames import (
     encode,
 )
 from ottla.cluster.replication.last_batch import crc_before
-from ottla.cluster.replication.late_replicas import StreamProgress
 from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -116,13 +115,13 @@ class LeaderSession:
         """By subscription: an append that is all it lacks, and need not be read back. Several only while small."""
         self._unreadable: dict[TopicIdPartition, str] = {}
 
-    def take_progress(self) -> StreamProgress:
-        """Return the follower's progress since the last call.
+    def take_acked_bytes(self) -> int:
+        """Return the bytes that the follower has acknowledged since the last call.
 
         Its appends count with its next acknowledgement, so a follower whose disk hangs makes no progress.
         """
         taken_before, self._bytes_taken = self._bytes_taken, self._bytes_acked
-        return StreamProgress(self._bytes_acked - taken_before, self._bytes_sent - self._bytes_acked)
+        return self._bytes_acked - taken_before
 
     async def serve_follower(self) -> None:
         """Serve until the stream breaks: raises PeerGoneError, or msgspec's error for malformed data."""

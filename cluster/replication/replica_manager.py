@@ -18,7 +18,6 @@ from ottla.cluster.replication import applied_metadata
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES, DiskGuard
 from ottla.cluster.replication.high_watermarks import StoredHighWatermarks
 from ottla.cluster.replication.isr_proposals import IsrController, IsrProposals
-from ottla.cluster.replication.late_replicas import StreamProgress
 from ottla.cluster.replication.leader_session import LeaderSession
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
@@ -136,9 +135,9 @@ class ReplicaManager:
         """Return the followers that have opened a stream, but whose subscriptions (its second frame) are missing."""
         return frozenset(node_id for node_id, session in self._sessions.items() if session.received_frames < 2)
 
-    def take_progress(self) -> dict[int, StreamProgress]:
-        """Return the progress of each follower's stream since the last call."""
-        return {node_id: session.take_progress() for node_id, session in self._sessions.items()}
+    def take_acked_bytes(self) -> dict[int, int]:
+        """Return the bytes that each follower has acknowledged since the last call."""
+        return {node_id: session.take_acked_bytes() for node_id, session in self._sessions.items()}
 
     def led(self) -> Iterator[Partition]:
         """Yield the partitions that this broker leads."""

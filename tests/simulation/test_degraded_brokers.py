@@ -501,10 +501,11 @@ async def test_a_busy_leader_whose_links_go_bad_is_replaced(kind: ImpairmentKind
         assert cluster.partition().leader != leader
 
 
-async def test_a_follower_that_stalls_under_a_load_that_it_can_take_is_not_busy() -> None:
+@pytest.mark.parametrize("size", [40_000, pytest.param(300_000, marks=CI), pytest.param(800_000, marks=CI)])
+async def test_a_follower_that_stalls_under_a_load_that_it_can_take_is_not_busy(size: int) -> None:
     async with running() as cluster, asyncio.TaskGroup() as tasks:
         victim = await with_victim(cluster, "follower")
-        writing = tasks.create_task(cluster.seconds_until_fast(16, interval_s=0.2, size=80_000))
+        writing = tasks.create_task(cluster.seconds_until_fast(16, interval_s=0.1, size=size))
         while not writing.done():
             cluster.slow_disk(victim, 2.5)
             await asyncio.sleep(0.3)

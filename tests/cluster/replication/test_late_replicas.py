@@ -2,13 +2,7 @@
 
 import pytest
 
-from ottla.cluster.replication.late_replicas import (
-    BUSY_BYTES,
-    BUSY_SAMPLES,
-    RECENT_SAMPLES,
-    LateReplicas,
-    StreamProgress,
-)
+from ottla.cluster.replication.late_replicas import BUSY_BYTES, BUSY_SAMPLES, RECENT_SAMPLES, LateReplicas
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.kraft.metadata.degradation import Lateness
 
@@ -45,8 +39,7 @@ class Leader:
     ) -> dict[int, Lateness]:
         for _ in range(count):
             self.late_replicas.note_partition("t-0", self.state, END, self.connecting, has_waiters=has_waiters)
-            streams = {node_id: StreamProgress(size, BUSY_BYTES) for node_id, size in self.acked_bytes.items()}
-            self.late_replicas.end_sample(running, streams)
+            self.late_replicas.end_sample(running, self.acked_bytes)
         return dict(self.late_replicas.lateness)
 
 
