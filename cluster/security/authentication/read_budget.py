@@ -9,7 +9,8 @@ The login itself is among those bytes, so valid clients must get through while a
 - The first KiB of all connections has a token bucket of its own. It is enough for a health check or a password.
 - Later bytes pass in turns that are enough for the longest token. With shorter turns, many clients could each send a
   part of their tokens, and none would log in.
-- The next turn goes to whoever will then have used the least, counting both the connection and its address.
+- The next turn goes to whoever will then have used the least, counting both the connection and its address. Bytes
+  that still waited when their connection closed count against its address, so reconnecting loses turns.
 - Among equals, the oldest and the newest take turns. A valid client is the oldest if the flood keeps reconnecting, and
   the newest if it does not.
 
@@ -101,12 +102,14 @@ class ReadBudget(Generic[T]):
             self._first.refill(min(count, FIRST_BYTES))
             self._later.refill(max(count - FIRST_BYTES, 0))
             self._address_bytes[address] = max(self._address_bytes[address] - count, 0)
+            connection.waiting_bytes = 0
             self.forget_connection(key)
 
     def forget_connection(self, key: T) -> None:
         """Forget a connection, unless it is unknown. Its bytes remain used."""
         if (connection := self._connections.pop(key, None)) is not None:
             self._bucket_of(connection).waiting.pop(key, None)
+            self._address_bytes[connection.address] += connection.waiting_bytes
 
     def _advance_time(self, now_s: float) -> None:
         for bucket in (self._first, self._later):

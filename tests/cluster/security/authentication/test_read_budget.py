@@ -98,3 +98,17 @@ def test_many_clients_with_long_tokens_log_in_although_they_connect_at_once() ->
             listener.budget.note_login(client)
             clients.remove(client)
     assert not clients
+
+
+def test_health_checks_pass_addresses_that_reconnect_faster_than_they_get_turns() -> None:
+    listener, preface = Listener(), 42
+    for step in range(1000):
+        for number in range(5 * step, 5 * step + 5):
+            listener.budget.forget_connection(f"flood {number - 50}")
+            listener.receive(f"flood {number}", preface, str(number % 50))
+            listener.receive(f"flood {number}", FIRST_BYTES, str(number % 50))
+        if step % 50 == 0:
+            listener.receive(f"check {step}", HEALTH_CHECK, "other")
+        listener.run_for(TURN_INTERVAL_S)
+        if step % 50 == 25:
+            assert listener.passed[f"check {step - 25}"] == HEALTH_CHECK
