@@ -98,7 +98,7 @@ class HttpEndpoints:
         publish = GrpcPublish(
             broker.messaging.publish, broker.clock, self.counters.requests, broker.messaging.delays, lease=broker.lease
         )
-        atomic = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, self.counters.requests)
+        atomic = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, self.counters.requests, broker.lease)
         pull = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, self.counters.traffic)
         calls = {
             "Publish": UnaryCall(publish.publish),

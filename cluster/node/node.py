@@ -385,7 +385,7 @@ def grpc_services(
     )
     messaging = GrpcMessaging(
         GrpcPublish(broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease),
-        GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests),
+        GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests, broker.lease),
         GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
         GrpcConsume(
             broker.messaging.deliveries,
@@ -395,7 +395,6 @@ def grpc_services(
             memory_share(broker.config),
             unsent,
         ),
-        broker.lease,
         unsent,
     )
     return GrpcServices(log_service, admin, groups, messaging)

@@ -46,7 +46,7 @@ async def publish(
     cluster: TransactionCluster, request: pb.PublishAtomicRequest, node: int = 0, principal: str = ANONYMOUS
 ) -> list[tuple[int, int]]:
     broker = cluster.brokers()[node]
-    listener = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, RequestDurations())
+    listener = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, RequestDurations(), broker.lease)
     response = await listener.publish(ANYBODY._replace(principal=principal), request, 20)
     return [(record.partition, record.offset) for published in response.published for record in published.records]
 
@@ -195,3 +195,13 @@ async def test_a_forged_batch_with_the_publishers_id_neither_replaces_nor_blocks
         assert await cluster.final_values() == ["a", "forged", "b", *"abab"]
         await asyncio.gather(*(publish(cluster, request_of(name)) for name in "cde"))
         assert cluster.coordinator.transactions.coordinators.counters.aborts == 1
+
+
+async def test_a_node_that_is_cut_off_begins_no_transaction() -> None:
+    async with transaction_cluster(0) as cluster:
+        broker = cluster.brokers()[0]
+        for other in set(cluster.ids) - {broker.node_id}:
+            cluster.cut(broker.node_id, other)
+        await until(lambda: broker.lease.has_lost_cluster, LIMIT_S, "the end of its lease")
+        with pytest.raises(OttlaError, match="no lease from its cluster"):
+            await publish(cluster, request_of("refused"))

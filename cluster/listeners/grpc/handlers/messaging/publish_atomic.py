@@ -8,6 +8,7 @@ from time import perf_counter_ns
 from uuid import uuid4
 
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import (
     PartitionPublish,
     PublishPacker,
@@ -18,6 +19,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish import (
     publish_response,
 )
 from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX
+from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService, AtomicRequest
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import PartitionBatches
@@ -32,7 +34,10 @@ PUBLISHES_MAX = PARTITIONS_MAX = 1000
 class GrpcPublishAtomic:
     """Answers PublishAtomic."""
 
-    def __init__(self, service: AtomicPublishService, clock: Clock, requests: RequestDurations) -> None:
+    def __init__(
+        self, service: AtomicPublishService, clock: Clock, requests: RequestDurations, lease: BrokerLease
+    ) -> None:
+        self._lease = lease
         self._service = service
         self._clock = clock
         self._requests = requests
@@ -44,6 +49,9 @@ class GrpcPublishAtomic:
 
         Raises the errors of `GrpcPublish.publish` and `AtomicPublishService.publish`.
         """
+        if self._lease.has_lost_cluster:
+            # A transaction that this node cannot complete would hold up the readers of its partitions.
+            raise NotServingError("this node has no lease from its cluster: try another one")
         began_ns = perf_counter_ns()
         uses_thread = is_large(request, _check(request))
         request_id = request.request_id or uuid4().hex

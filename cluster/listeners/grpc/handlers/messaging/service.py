@@ -3,7 +3,6 @@
 import asyncio
 from typing import Any
 
-from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.listeners.grpc.calls import Call, Stream
 from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
@@ -11,7 +10,6 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
-from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.services.send_budget import SendBudget, UnreadResponsesError
 from ottla.v1 import messaging_pb2 as pb
 
@@ -20,16 +18,9 @@ class GrpcMessaging:
     """Serves MessagingService on one listener."""
 
     def __init__(
-        self,
-        publish: GrpcPublish,
-        atomic: GrpcPublishAtomic,
-        pull: GrpcPull,
-        consume: GrpcConsume,
-        lease: BrokerLease,
-        unsent: SendBudget,
+        self, publish: GrpcPublish, atomic: GrpcPublishAtomic, pull: GrpcPull, consume: GrpcConsume, unsent: SendBudget
     ) -> None:
         self._unsent = unsent
-        self._lease = lease
         self._publish = publish
         self._atomic = atomic
         self._pull = pull
@@ -42,11 +33,7 @@ class GrpcMessaging:
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, call: Call) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
-        if self._lease.has_lost_cluster:
-            # A transaction that this node cannot complete would hold up the readers of its partitions.
-            raise NotServingError("this node has no lease from its cluster: try another one")
-        work = self._atomic.publish(call.caller, request, call.time_remaining())
-        return await self._calls.finish(work)
+        return await self._calls.finish(self._atomic.publish(call.caller, request, call.time_remaining()))
 
     async def StreamPublish(self, stream: Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]) -> None:
         """Publish the records of many requests on one stream."""
