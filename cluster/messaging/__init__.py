@@ -1,4 +1,5 @@
-"""Messaging for clients without an SDK: publishing, delayed records, and consumers that run on the node.
+"""Messaging for clients without an SDK: publishing, delayed records, and readers and consumers that run on the node.
 
-Start with `publishing/publish_service.py`, `delays/delay_service.py` or `consumers/hosted_consumer.py`.
+Start with `publishing/publish_service.py`, `delays/delay_service.py`, `reading/topic_reader.py` or
+`consumers/hosted_consumer.py`.
 """

@@ -384,6 +384,7 @@ class Broker:
         self.controller.metadata_changed(old, new)
         self.leaderless.metadata_changed()
         self.messaging.leaders.end_outdated_reads(old, new)
+        self.messaging.reads.metadata_changed(old, new)
         self.recently_fenced.metadata_changed(old, new)
         # Replicas become leaders and followers here, and `follower.on_roles` runs.
         self.follower.metadata_changed(old, new)

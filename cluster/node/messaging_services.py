@@ -19,6 +19,7 @@ from ottla.cluster.messaging.delays.delay_service import DelayService
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
 from ottla.cluster.messaging.publishing.publish_service import PublishService
+from ottla.cluster.messaging.reading.read_service import ReadService
 from ottla.cluster.node.broker_parts import BrokerParts
 from ottla.cluster.node.transaction_services import TransactionServices
 from ottla.cluster.settings.cgroup_limits import memory_share
@@ -26,7 +27,7 @@ from ottla.common.node_log import get_logger
 
 
 class MessagingServices:
-    """Holds the services behind Publish, Consume and Pull, which any node serves for any partition."""
+    """Holds the services behind Publish, Read, Consume and Pull, which any node serves for any partition."""
 
     def __init__(self, broker: BrokerParts, transactions: TransactionServices) -> None:
         admin, rpc, partitions, authorizer = broker.admin, broker.rpc, broker.partitions, broker.authorizer
@@ -59,6 +60,7 @@ class MessagingServices:
             counters=broker.environment.counters.consumers,
         )
         self.deliveries = ConsumerRegistry(dependencies, memory_share(broker.config))
+        self.reads = ReadService(dependencies, self.deliveries)
         self.pulls = PullService(
             self.deliveries, broker.coordinators, broker.groups, broker.group_location, admin, rpc, authorizer
         )

@@ -25,6 +25,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
+from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
@@ -394,6 +395,14 @@ def grpc_services(
             broker.environment.counters.traffic,
             memory_share(broker.config),
             unsent,
+        ),
+        GrpcRead(
+            broker.messaging.reads,
+            broker.admin,
+            broker.authorizer,
+            broker.quotas,
+            broker.environment.counters.traffic,
+            memory_share(broker.config),
         ),
         unsent,
     )

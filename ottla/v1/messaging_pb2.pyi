@@ -34,7 +34,7 @@ class _StartPositionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_StartPo
     START_POSITION_LATEST: _StartPosition.ValueType  # 2
 
 class StartPosition(_StartPosition, metaclass=_StartPositionEnumTypeWrapper):
-    """Where a group without committed offsets starts."""
+    """Where a reader without a cursor starts, or a group without committed offsets."""
 
 START_POSITION_UNSPECIFIED: StartPosition.ValueType  # 0
 """The same as EARLIEST."""
@@ -252,6 +252,160 @@ class StreamPublishResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StreamPublishResponse: _TypeAlias = StreamPublishResponse  # noqa: Y015
+
+@_typing.final
+class ReadRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class StartOffsetsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    START_FIELD_NUMBER: _builtins.int
+    START_TIME_FIELD_NUMBER: _builtins.int
+    START_OFFSETS_FIELD_NUMBER: _builtins.int
+    CURSOR_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    KEY_TEXT_FIELD_NUMBER: _builtins.int
+    STOP_WHEN_CAUGHT_UP_FIELD_NUMBER: _builtins.int
+    TEXT_FIELD_NUMBER: _builtins.int
+    MAX_RESPONSE_BYTES_FIELD_NUMBER: _builtins.int
+    KEEPALIVE_MS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    start: Global___StartPosition.ValueType
+    """LATEST starts before the oldest open transaction of each partition, as in Kafka."""
+    cursor: _builtins.str
+    """The cursor of the last response that you have processed. It overrides start, start_time and start_offsets."""
+    key: _builtins.bytes
+    """Only records with exactly this key. The node still scans all selected partitions, and quotas count those bytes."""
+    key_text: _builtins.str
+    """An alternative to key, for text."""
+    stop_when_caught_up: _builtins.bool
+    """Read only the records that exist when the call begins. The call ends successfully after caught_up."""
+    text: _builtins.bool
+    """Use key_text and value_text instead of bytes."""
+    max_response_bytes: _builtins.int
+    """Maximum size of a response. 0: 4,000,000, which every client accepts by default; at least 8,192. A larger record
+    ends the call with RESOURCE_EXHAUSTED and the record's position.
+    """
+    keepalive_ms: _builtins.int
+    """The node sends a response at least this often, if necessary without records. After three times as long without a
+    response, continue at another node. 0: 10,000; otherwise 1,000 to 10,000.
+    """
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Empty: those of the cursor, or else all. Partitions that are added later are then read from their beginning. A call
+        reads at most 200 partitions.
+        """
+
+    @_builtins.property
+    def start_time(self) -> _timestamp_pb2.Timestamp:
+        """Instead of start: each partition starts at its first record with this timestamp or a later one, or else at its end."""
+
+    @_builtins.property
+    def start_offsets(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """The first offset to read, by partition. The other partitions follow start or start_time."""
+
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partitions: _abc.Iterable[_builtins.int] | None = ...,
+        start: Global___StartPosition.ValueType = ...,
+        start_time: _timestamp_pb2.Timestamp | None = ...,
+        start_offsets: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+        cursor: _builtins.str = ...,
+        key: _builtins.bytes | None = ...,
+        key_text: _builtins.str = ...,
+        stop_when_caught_up: _builtins.bool = ...,
+        text: _builtins.bool = ...,
+        max_response_bytes: _builtins.int = ...,
+        keepalive_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key", "start_time", b"start_time"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "cursor", b"cursor", "keepalive_ms", b"keepalive_ms", "key", b"key", "key_text", b"key_text", "max_response_bytes", b"max_response_bytes", "partitions", b"partitions", "start", b"start", "start_offsets", b"start_offsets", "start_time", b"start_time", "stop_when_caught_up", b"stop_when_caught_up", "text", b"text", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
+    _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+
+Global___ReadRequest: _TypeAlias = ReadRequest  # noqa: Y015
+
+@_typing.final
+class ReadResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RECORDS_FIELD_NUMBER: _builtins.int
+    CURSOR_FIELD_NUMBER: _builtins.int
+    CAUGHT_UP_FIELD_NUMBER: _builtins.int
+    cursor: _builtins.str
+    """The position after this response: opaque text of at most 4,096 characters, which is safe in a URL."""
+    caught_up: _builtins.bool
+    """Set once in each call. Together with this response, you have all records that were committed when the call began.
+    A transaction that was open then delays it.
+    """
+    @_builtins.property
+    def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionRecord]:
+        """In order within each partition, including tombstones and expired records. Empty in keepalives, and in the first
+        response, which confirms the start.
+        """
+
+    def __init__(
+        self,
+        *,
+        records: _abc.Iterable[Global___PartitionRecord] | None = ...,
+        cursor: _builtins.str = ...,
+        caught_up: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["caught_up", b"caught_up", "cursor", b"cursor", "records", b"records"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadResponse: _TypeAlias = ReadResponse  # noqa: Y015
+
+@_typing.final
+class PartitionRecord(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    RECORD_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    @_builtins.property
+    def record(self) -> _log_pb2.Record: ...
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        record: _log_pb2.Record | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "record", b"record"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PartitionRecord: _TypeAlias = PartitionRecord  # noqa: Y015
 
 @_typing.final
 class Subscription(_message.Message):

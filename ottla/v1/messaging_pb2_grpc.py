@@ -51,6 +51,11 @@ class MessagingServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.StreamPublishRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_messaging__pb2.StreamPublishResponse.FromString,
                 _registered_method=True)
+        self.Read = channel.unary_stream(
+                '/ottla.v1.MessagingService/Read',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.ReadRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.ReadResponse.FromString,
+                _registered_method=True)
         self.Consume = channel.stream_stream(
                 '/ottla.v1.MessagingService/Consume',
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.ConsumeRequest.SerializeToString,
@@ -99,6 +104,16 @@ class MessagingServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Read(self, request, context):
+        """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
+        an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
+        reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated, and
+        INCONSISTENT_TOPIC_ID if the topic was created again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Consume(self, request_iterator, context):
         """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
         delivered to other members.
@@ -138,6 +153,11 @@ def add_MessagingServiceServicer_to_server(servicer, server):
                     servicer.StreamPublish,
                     request_deserializer=ottla_dot_v1_dot_messaging__pb2.StreamPublishRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_messaging__pb2.StreamPublishResponse.SerializeToString,
+            ),
+            'Read': grpc.unary_stream_rpc_method_handler(
+                    servicer.Read,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.ReadRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.ReadResponse.SerializeToString,
             ),
             'Consume': grpc.stream_stream_rpc_method_handler(
                     servicer.Consume,
@@ -238,6 +258,33 @@ class MessagingService(object):
             '/ottla.v1.MessagingService/StreamPublish',
             ottla_dot_v1_dot_messaging__pb2.StreamPublishRequest.SerializeToString,
             ottla_dot_v1_dot_messaging__pb2.StreamPublishResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Read(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/ottla.v1.MessagingService/Read',
+            ottla_dot_v1_dot_messaging__pb2.ReadRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.ReadResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -49,6 +49,12 @@ class MessagingServiceStub:
     requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
     closing an idle stream.
     """
+    Read: _grpc.UnaryStreamMultiCallable[_messaging_pb2.ReadRequest, _messaging_pb2.ReadResponse]
+    """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
+    an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
+    reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated, and
+    INCONSISTENT_TOPIC_ID if the topic was created again.
+    """
     Consume: _grpc.StreamStreamMultiCallable[_messaging_pb2.ConsumeRequest, _messaging_pb2.ConsumeResponse]
     """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
     delivered to other members.
@@ -78,6 +84,12 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
     requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
     closing an idle stream.
+    """
+    Read: _aio.UnaryStreamMultiCallable[_messaging_pb2.ReadRequest, _messaging_pb2.ReadResponse]  # type: ignore[assignment]
+    """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
+    an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
+    reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated, and
+    INCONSISTENT_TOPIC_ID if the topic was created again.
     """
     Consume: _aio.StreamStreamMultiCallable[_messaging_pb2.ConsumeRequest, _messaging_pb2.ConsumeResponse]  # type: ignore[assignment]
     """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
@@ -123,6 +135,18 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
         requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
         closing an idle stream.
+        """
+
+    @_abc_1.abstractmethod
+    def Read(
+        self,
+        request: _messaging_pb2.ReadRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_messaging_pb2.ReadResponse], _abc.AsyncIterator[_messaging_pb2.ReadResponse]]:
+        """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
+        an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
+        reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated, and
+        INCONSISTENT_TOPIC_ID if the topic was created again.
         """
 
     @_abc_1.abstractmethod

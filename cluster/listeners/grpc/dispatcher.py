@@ -31,7 +31,7 @@ from ottla.errors import OttlaError
 
 UnaryHandler = Callable[[Any, Call], Coroutine[Any, Any, Message]]
 StreamHandler = Callable[..., Coroutine[Any, Any, None]]
-"""Takes a Stream. If the client sends only one request, that comes first."""
+"""Takes a Stream. If the dispatcher checks the limits of the only request, that comes first."""
 
 
 class Dispatcher:
@@ -109,7 +109,7 @@ class Dispatcher:
                 # 3. Quota and 4. decoding, for each message: the stream does these when the handler reads or writes.
                 stream: Stream[Message, Message] = Stream(caller, context, method, self._quotas)
 
-                if not method.descriptor.client_streaming:
+                if method.limits is not Limits.BY_HANDLER:
                     # The only request takes steps 3 to 8 of a unary call instead.
                     request = await decode_request(method.request_type, await context.read())
                     await self.answer_request(method, caller, request, lambda allowed: handler(allowed, stream))

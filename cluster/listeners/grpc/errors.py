@@ -23,6 +23,8 @@ DOMAIN = "ottla"
 
 _STATUS = {
     ErrorCode.OFFSET_OUT_OF_RANGE: grpc.StatusCode.OUT_OF_RANGE,
+    ErrorCode.POSITION_OUT_OF_RANGE: grpc.StatusCode.OUT_OF_RANGE,
+    ErrorCode.INCONSISTENT_TOPIC_ID: grpc.StatusCode.OUT_OF_RANGE,
     ErrorCode.CORRUPT_MESSAGE: grpc.StatusCode.DATA_LOSS,
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: grpc.StatusCode.NOT_FOUND,
     ErrorCode.UNKNOWN_TOPIC_ID: grpc.StatusCode.NOT_FOUND,

@@ -91,6 +91,8 @@ _ROWS = (
     Method("Publish", guards.one_topic, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
     Method("PublishAtomic", guards.all_topics, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
     Method("StreamPublish", PER_MESSAGE, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER),
+    # The handler of Read applies the consumer quota, because that also counts the records which it filters out.
+    Method("Read", PER_MESSAGE, Queue.NONE, limits=Limits.BY_HANDLER),
     Method("Consume", PER_MESSAGE, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER),
     Method("Pull", guards.pull_group, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
     Method("Acknowledge", guards.pull_group, limits=Limits.TOP_LEVEL, http=True),

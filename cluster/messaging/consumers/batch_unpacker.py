@@ -9,12 +9,14 @@ from ottla.records.batch import BatchHeader, iter_headers, validate_batch
 from ottla.records.buffer import Buffer
 from ottla.records.compression import Compression
 from ottla.records.placeholders import placeholder
-from ottla.records.record import UNREADABLE, Record, unpack
+from ottla.records.record import UNREADABLE, Record, decode_records, unpacked
 
 MAX_RECORDS_PER_STEP = 500
 """Records per portion: two or three milliseconds on the event loop, including their processing."""
 MAX_BATCHES_PER_STEP = 50
 """Batches per portion, for batches with a single record each."""
+MAX_BYTES_PER_STEP = 1 << 20
+"""A portion opens no further batch after this many decompressed bytes."""
 
 
 class BatchUnpacker:
@@ -28,6 +30,8 @@ class BatchUnpacker:
         self._where = where
         self._records: Iterator[Record] = iter(())
         self._open_batch: tuple[BatchHeader, memoryview] | None = None
+        self.unpacked_bytes = 0
+        """The decompressed size of all batches that were opened."""
 
     async def next(self) -> list[Record]:
         """Return the next records, from as many batches as needed, or none at the end.
@@ -35,7 +39,7 @@ class BatchUnpacker:
         Raises CorruptBatchError for a wrong checksum.
         """
         records: list[Record] = []
-        opened, yield_budget = 0, YieldBudget()
+        opened, yield_budget, max_bytes = 0, YieldBudget(), self.unpacked_bytes + MAX_BYTES_PER_STEP
         while len(records) < MAX_RECORDS_PER_STEP and not (records and opened >= MAX_BATCHES_PER_STEP):
             # A reader that continues in the middle of a batch skips the records before its offset.
             await yield_budget.pause()
@@ -43,6 +47,8 @@ class BatchUnpacker:
             records += (record for record in portion if record.offset >= self._offset)
             if portion:
                 continue
+            if records and self.unpacked_bytes >= max_bytes:
+                break
             following = next(self._headers, None)
             if following is None:
                 # No budget counts the batches, and the reader may now pause for long.
@@ -71,8 +77,10 @@ class BatchUnpacker:
         self._open_batch = validate_batch(batch), batch
         try:
             if header.compression == Compression.NONE:
-                self._records = unpack(header, batch)
+                data = unpacked(header, batch)
             else:
-                self._records = await run_in_cpu_thread(unpack, header, batch)
+                data = await run_in_cpu_thread(unpacked, header, batch)
+            self._records = decode_records(header, data)
+            self.unpacked_bytes += len(data)
         except UNREADABLE as error:
             self._records = iter((placeholder(self._where, header, batch, error),))

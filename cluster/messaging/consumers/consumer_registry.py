@@ -54,7 +54,7 @@ class ConsumerRegistry:
             finally:
                 self._tasks = None
 
-    def supervise(self, work: Coroutine[Any, Any, None], name: str) -> None:
+    def supervise(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         """Run a background task for consumers. Raises NotServingError.
 
         An unexpected exception ends only this task, and is logged with `name`, such as that of a member or a group.
@@ -65,6 +65,7 @@ class ConsumerRegistry:
         task = self._tasks.create_task(self._log_failure(work, name))
         # A task that is cancelled before its first step never awaits the work.
         task.add_done_callback(lambda _: work.close())
+        return task
 
     async def _log_failure(self, work: Coroutine[Any, Any, None], name: str) -> None:
         try:

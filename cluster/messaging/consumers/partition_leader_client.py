@@ -5,9 +5,17 @@ from contextlib import suppress
 
 import msgspec
 
+from ottla.cluster.errors import OffsetNotAvailableError
+from ottla.cluster.messaging.consumers.log_continuity import (
+    Continuation,
+    PositionTruncatedError,
+    epoch_before,
+    find_discontinuity,
+)
 from ottla.cluster.messaging.consumers.lost_records import confirmed_loss
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.fetch import FetchPosition, FetchService, Isolation
@@ -15,7 +23,7 @@ from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 
 MAX_WAIT_S = 30.0
@@ -29,6 +37,18 @@ class ReadBatches(msgspec.Struct, frozen=True, tag=True):
     offset: int
     max_bytes: int
     wait_ms: int = 0
+    continuation: Continuation | None = None
+    """If set, the read fails unless the log continues what the reader has read before `offset`."""
+
+
+class ReadStart(msgspec.Struct, frozen=True):
+    """Where a reader wants to start."""
+
+    offset: int | OffsetQuery
+    timestamp_ms: int
+    continuation: Continuation
+    metadata_offset: int
+    """The leader must have applied this metadata, so that it knows if it was replaced before the reader's call."""
 
 
 class GetOffsetRange(msgspec.Struct, frozen=True, tag=True):
@@ -39,6 +59,8 @@ class GetOffsetRange(msgspec.Struct, frozen=True, tag=True):
     stable: bool = False
     closed_at: int = -1
     """For a closed retry log, a metadata offset at which it was closed. The leader answers when the end is final."""
+    read_start: ReadStart | None = None
+    """If set, the range begins there."""
 
 
 class DeleteRecordsBefore(msgspec.Struct, frozen=True, tag=True):
@@ -56,6 +78,19 @@ class LeaderAnswer(msgspec.Struct, frozen=True):
     next_offset: int = -1
     start: int = -1
     end: int = -1
+    """For `ReadBatches`, the last stable offset."""
+    last_epoch: int = -1
+    """For a `ReadStart`, the leader epoch of the record before `start`."""
+    checks_continuity: bool = False
+    """False from release 0.2.0, which ignores `continuation` and `read_start`."""
+
+
+class OldLeaderError(OttlaError):
+    """The leader's release cannot check a reader's position."""
+
+    code = ErrorCode.BROKER_NOT_AVAILABLE
+    retriable = True
+    retry_after_ms = 1000
 
 
 LeaderQuery = ReadBatches | GetOffsetRange | DeleteRecordsBefore
@@ -85,18 +120,19 @@ class PartitionLeaderClient:
         self._leaders = peers.register(ASK_LEADER, self, PartitionLeaderLocator(metadata_view))
         self._waiting_reads: dict[asyncio.Timeout, ReadBatches] = {}
 
-    async def call(self, query: LeaderQuery) -> LeaderAnswer:
-        """Return the leader's answer. Raises the errors of `RpcEndpoint.call_target`.
+    async def call(self, query: LeaderQuery, timeout_s: float = MAX_WAIT_S) -> LeaderAnswer:
+        """Return the leader's answer. Raises OldLeaderError and the errors of `RpcEndpoint.call_target`.
 
         A read that waits for records returns none if the leader changes, or if its records are found lost.
         """
         if not (isinstance(query, ReadBatches) and query.wait_ms):
-            return await self._leaders.call_target(query, MAX_WAIT_S)
+            return _checked_answer(query, await self._leaders.call_target(query, timeout_s))
         with suppress(TimeoutError):
             async with asyncio.timeout(None) as wait:
                 self._waiting_reads[wait] = query
                 try:
-                    return await self._leaders.call_target(query, MAX_WAIT_S, query.wait_ms / 1000 + ATTEMPT_S)
+                    attempt_s = query.wait_ms / 1000 + ATTEMPT_S
+                    return _checked_answer(query, await self._leaders.call_target(query, timeout_s, attempt_s))
                 finally:
                     del self._waiting_reads[wait]
         return LeaderAnswer(next_offset=query.offset)
@@ -114,6 +150,8 @@ class PartitionLeaderClient:
         match query:
             case ReadBatches():
                 return await self._read(query)
+            case GetOffsetRange(topic, partition, read_start=ReadStart() as start):
+                return await self._range_from(topic, partition, start)
             case GetOffsetRange():
                 return await self._offset_range(query)
             case DeleteRecordsBefore(topic, partition, offset):
@@ -122,6 +160,8 @@ class PartitionLeaderClient:
                 return LeaderAnswer()
 
     async def _read(self, query: ReadBatches) -> LeaderAnswer:
+        if query.continuation is not None:
+            await self._require_continuity(query.topic, query.partition, query.offset, query.continuation)
         request = FetchPosition(query.topic, query.partition, query.offset, -1, query.max_bytes)
         (fetched,) = await self._fetch.fetch(
             THIS_BROKER,
@@ -132,8 +172,50 @@ class PartitionLeaderClient:
             # The node that delivers the records counts them.
             counted=False,
         )
+        if query.continuation is not None:
+            # The log may have changed while the fetch waited.
+            await self._require_continuity(query.topic, query.partition, query.offset, query.continuation)
         _check(fetched.error)
-        return LeaderAnswer(bytes(fetched.batches), fetched.next_offset)
+        return LeaderAnswer(
+            bytes(fetched.batches), fetched.next_offset, end=fetched.last_stable_offset, checks_continuity=True
+        )
+
+    async def _require_continuity(self, topic: str, index: int, offset: int, continuation: Continuation) -> Partition:
+        """Return the partition if a reader can continue. Raises DiscontinuityError only as the confirmed leader."""
+        partition = self._led_partition(topic, index)
+        if find_discontinuity(partition, offset, continuation) is None:
+            return partition
+        # A leader that was replaced without knowing it lacks the records that a reader has got from its successor.
+        is_confirmed = await self._metadata_view.catch_up()
+        partition = self._led_partition(topic, index)
+        error = find_discontinuity(partition, offset, continuation) if is_confirmed else None
+        if isinstance(error, PositionTruncatedError):
+            partition.log.require_complete()
+        raise error or OffsetNotAvailableError(f"the leader of {partition.name} cannot check offset {offset} yet")
+
+    def _led_partition(self, topic: str, index: int) -> Partition:
+        if self._metadata_view.image.partition(topic, index) is None:
+            # The partition may be new. If it was deleted instead, the asking node soon learns that itself.
+            raise OffsetNotAvailableError(f"this node does not know {topic}-{index} yet: try again")
+        partition = self._partitions.serve(topic, index)
+        partition.leader()
+        return partition
+
+    async def _range_from(self, topic: str, index: int, start: ReadStart) -> LeaderAnswer:
+        if self._metadata_view.image.offset < start.metadata_offset:
+            raise OffsetNotAvailableError(f"the leader of {topic}-{index} lacks the newest metadata: try again")
+        # The end comes first, so that a search by time which finds nothing has covered all records before it.
+        end = await self._offsets.find(THIS_BROKER, topic, index, OffsetQuery.LATEST, -1)
+        _check(end.error)
+        offset = start.offset
+        if isinstance(offset, OffsetQuery):
+            isolation = Isolation.READ_COMMITTED if offset is OffsetQuery.LATEST else Isolation.READ_UNCOMMITTED
+            first = await self._offsets.find(THIS_BROKER, topic, index, offset, start.timestamp_ms, isolation)
+            _check(first.error)
+            offset = first.offset if first.offset >= 0 else end.offset
+        partition = await self._require_continuity(topic, index, offset, start.continuation)
+        last_epoch = epoch_before(partition, offset) if offset <= partition.high_watermark else -1
+        return LeaderAnswer(start=offset, end=end.offset, last_epoch=last_epoch, checks_continuity=True)
 
     async def _offset_range(self, query: GetOffsetRange) -> LeaderAnswer:
         where = query.topic, query.partition
@@ -144,6 +226,17 @@ class PartitionLeaderClient:
         end = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.LATEST, -1, isolation)
         _check(start.error or end.error)
         return LeaderAnswer(start=start.offset, end=end.offset)
+
+
+def _checked_answer(query: LeaderQuery, answer: LeaderAnswer) -> LeaderAnswer:
+    match query:
+        case ReadBatches(continuation=Continuation()) | GetOffsetRange(read_start=ReadStart()):
+            if not answer.checks_continuity:
+                raise OldLeaderError(
+                    f"the leader of {query.topic}-{query.partition} runs release 0.2.0, which does not support Read: "
+                    "try again when it is upgraded"
+                )
+    return answer
 
 
 def _check(error: OttlaError | None) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 
-from ottla.cluster.messaging.consumers.node_log_reader import READ_BYTES
+from ottla.cluster.messaging.consumers.batch_read import READ_BYTES
 
 PARTITION_BYTES = 8 << 20
 """The memory for the records of one partition in one consumer."""

@@ -72,6 +72,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "Fetch": _READ,
     "StreamFetch": _READ,
     "DescribeProducers": _READ,
+    "Read": _READ,
     "Consume": _RECEIVE,
     "Pull": _RECEIVE,
     "Acknowledge": _RECEIVE,

@@ -140,7 +140,7 @@ class _Unpacking:
         for record in chain(batch.first, batch.records):
             if record.offset < self._position.offset:
                 continue
-            size = _encoded_size(record)
+            size = encoded_size(record)
             if self.size + size > self._budget.size or len(self._message.records) >= RECORDS_MAX:
                 if self._message.records or not self._budget.alone:
                     self.rest = batch._replace(first=(record,))
@@ -185,7 +185,8 @@ def _is_small(batches: memoryview) -> bool:
     )
 
 
-def _encoded_size(record: Record) -> int:
+def encoded_size(record: Record) -> int:
+    """Return an upper bound for the bytes that a record takes in a response."""
     size = RECORD_OVERHEAD + len(record.key or b"") + len(record.value or b"")
     for key, value in record.headers:
         # A character has at most four bytes.

@@ -29,9 +29,8 @@ class CallThrottle:
 
     async def wait_for_quota(self, max_wait_s: float = math.inf) -> None:
         """Wait until the client is within its quotas. Raises ThrottlingQuotaExceededError."""
-        keys = (REQUEST_PERCENTAGE,) if self._key is None else (REQUEST_PERCENTAGE, self._key)
         while True:
-            wait_s, key = max((self._wait_s(key), key) for key in keys)
+            wait_s, key = self.longest_wait()
             if not wait_s:
                 return
             if wait_s > max_wait_s:
@@ -39,6 +38,11 @@ class CallThrottle:
             pause_s = min(max(wait_s, PAUSE_MIN_S), PAUSE_MAX_S)
             max_wait_s -= pause_s
             await asyncio.sleep(pause_s)
+
+    def longest_wait(self) -> tuple[float, str]:
+        """Return the seconds until the client is within its quotas, and the quota that takes so long."""
+        keys = (REQUEST_PERCENTAGE,) if self._key is None else (REQUEST_PERCENTAGE, self._key)
+        return max((self._wait_s(key), key) for key in keys)
 
     def _wait_s(self, key: str) -> float:
         if key == CONSUMER_BYTE_RATE:

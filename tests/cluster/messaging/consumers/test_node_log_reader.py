@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
-from ottla.cluster.messaging.consumers.node_log_reader import WAIT_S, LogTruncatedError, NodeLogReader
+from ottla.cluster.messaging.consumers.batch_read import WAIT_MS
+from ottla.cluster.messaging.consumers.node_log_reader import LogTruncatedError, NodeLogReader
 from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadBatches
 from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.common.callbacks import Callbacks
@@ -29,7 +30,7 @@ class Leaders:
         self.asked: list[int] = []
         self._start, self._end = start, end
 
-    async def call(self, question: GetOffsetRange | ReadBatches) -> LeaderAnswer:
+    async def call(self, question: GetOffsetRange | ReadBatches, _timeout_s: float = 0) -> LeaderAnswer:
         if isinstance(question, GetOffsetRange):
             return LeaderAnswer(start=self._start, end=self._end)
         self.asked.append(question.offset)
@@ -92,7 +93,7 @@ class Node:
             raise InterruptedError
         return Fetched("t", 0, None, self.replica.last_stable_offset, next_offset=request.offset)
 
-    async def call(self, _question: ReadBatches) -> LeaderAnswer:
+    async def call(self, _question: ReadBatches, _timeout_s: float) -> LeaderAnswer:
         raise LookupError
 
 
@@ -120,9 +121,9 @@ def test_a_tail_sleeps_until_its_replica_changes() -> None:
 
 
 def test_a_tail_asks_the_leader_soon_when_its_replica_falls_behind() -> None:
-    assert 0 < ends_after_s(lambda node: node.isr.clear(), LookupError) <= WAIT_S + 0.1
+    assert 0 < ends_after_s(lambda node: node.isr.clear(), LookupError) <= WAIT_MS / 1000 + 0.1
 
 
 def test_an_append_without_a_notification_is_seen_soon() -> None:
     silently = ends_after_s(lambda node: node.replica.append(told=False), InterruptedError)
-    assert 0 < silently <= WAIT_S + 0.1
+    assert 0 < silently <= WAIT_MS / 1000 + 0.1

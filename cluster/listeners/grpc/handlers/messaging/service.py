@@ -9,6 +9,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
+from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
 from ottla.cluster.services.send_budget import SendBudget, UnreadResponsesError
 from ottla.v1 import messaging_pb2 as pb
@@ -18,13 +19,20 @@ class GrpcMessaging:
     """Serves MessagingService on one listener."""
 
     def __init__(
-        self, publish: GrpcPublish, atomic: GrpcPublishAtomic, pull: GrpcPull, consume: GrpcConsume, unsent: SendBudget
+        self,
+        publish: GrpcPublish,
+        atomic: GrpcPublishAtomic,
+        pull: GrpcPull,
+        consume: GrpcConsume,
+        read: GrpcRead,
+        unsent: SendBudget,
     ) -> None:
         self._unsent = unsent
         self._publish = publish
         self._atomic = atomic
         self._pull = pull
         self._consume = consume
+        self._read = read
         self._calls = OpenCalls()
 
     async def Publish(self, request: pb.PublishRequest, call: Call) -> pb.PublishResponse:
@@ -38,6 +46,13 @@ class GrpcMessaging:
     async def StreamPublish(self, stream: Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]) -> None:
         """Publish the records of many requests on one stream."""
         await self._calls.finish(stream_publish.serve(self._publish, stream.caller, stream))
+
+    async def Read(self, stream: Stream[pb.ReadRequest, pb.ReadResponse]) -> None:
+        """Stream a topic's records to a client that keeps its own cursor."""
+        request = await stream.read() or pb.ReadRequest()
+        stream.raise_decoding_error()
+        reservation = self._unsent.reserve(stream.caller.principal, stream.peer())
+        await self._calls.finish(self._read.serve(stream.caller, request, reservation, stream.write))
 
     async def Consume(self, stream: Stream[pb.ConsumeRequest, pb.ConsumeResponse]) -> None:
         """Serve a group member's stream."""

@@ -1,0 +1,97 @@
+"""Reads committed batches: from this node's replica while it is in sync, otherwise from the leader."""
+
+import asyncio
+from functools import partial
+
+from ottla.cluster.event_loop.coarse_timers import Due
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.log_continuity import find_discontinuity
+from ottla.cluster.messaging.consumers.partition_leader_client import MAX_WAIT_S, ReadBatches
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.security.caller import THIS_BROKER
+from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition
+from ottla.errors import OttlaError
+from ottla.storage.disk_reads import read_without_blocking
+
+READ_BYTES = 256 << 10
+WAIT_MS = 5000
+"""After this time without new records, a read checks which node to read from."""
+ANY_REPLICA = FetchClient(any_replica=True)
+
+
+class BatchRead:
+    """One read of one partition, with the node's own rights."""
+
+    def __init__(self, dependencies: ConsumerDependencies, query: ReadBatches) -> None:
+        self._node = dependencies
+        self._query = query
+        self._changed = asyncio.Event()
+        self._due: Due = {}
+
+    async def fetch_batches(self, timeout_s: float = MAX_WAIT_S) -> Fetched:
+        """Return the batches, the offset after them, and the last stable offset. Raises the leader's errors.
+
+        A query with `wait_ms` waits for records at the local replica for as long as that is in sync.
+        """
+        query = self._query
+        while (replica := self._own_replica()) is not None:
+            request = FetchPosition(query.topic, query.partition, query.offset, -1, query.max_bytes)
+            fetched = await read_without_blocking(
+                partial(self._node.fetch.read, THIS_BROKER, request, query.max_bytes, reader=ANY_REPLICA)
+            )
+            if fetched.error is not None or not self._continues():
+                break
+            if len(fetched.batches) or not query.wait_ms:
+                return fetched
+            await self._wait_for_records(replica)
+        reply = await self._node.leaders.call(query, timeout_s)
+        return Fetched(
+            query.topic,
+            query.partition,
+            None,
+            batches=memoryview(reply.batches),
+            next_offset=reply.next_offset,
+            last_stable_offset=reply.end,
+        )
+
+    def _continues(self) -> bool:
+        """Look the replica up again: the topic may have been created again while the read waited for the disk."""
+        if (continuation := self._query.continuation) is None:
+            return True
+        replica = self._own_replica()
+        return replica is not None and find_discontinuity(replica, self._query.offset, continuation) is None
+
+    def _own_replica(self) -> Partition | None:
+        """Return this node's replica if it is in sync."""
+        topic, partition = self._query.topic, self._query.partition
+        registration = self._node.metadata_view.image.partition(topic, partition)
+        if registration is None or self._node.incarnation.node_id not in registration.isr:
+            return None
+        try:
+            return self._node.fetch.partition(THIS_BROKER, topic, partition)
+        except OttlaError:
+            # The leader reports the reason.
+            return None
+
+    async def _wait_for_records(self, replica: Partition) -> None:
+        """Wait until the replica has new records or another node must be asked."""
+        self._changed.clear()
+        replica.on_commit.add(self._changed.set)
+        self._schedule_check()
+        try:
+            await self._changed.wait()
+        finally:
+            replica.on_commit.discard(self._changed.set)
+            self._due.pop(self, None)
+
+    def _schedule_check(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        self._due = self._node.timetable.add(self, now_s, self._query.wait_ms / 1000)
+
+    def on_timeout(self) -> None:
+        """Wake up only if something has changed: thousands of readers wait, and a wake-up costs more than a check."""
+        replica = self._own_replica()
+        if replica is not None and replica.last_stable_offset == self._query.offset:
+            self._schedule_check()
+        else:
+            self._changed.set()

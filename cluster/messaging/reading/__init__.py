@@ -1,0 +1,1 @@
+"""Reads a topic for a client that keeps its own position, without a group. Start with `topic_reader.py`."""

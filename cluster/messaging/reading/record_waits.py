@@ -1,0 +1,65 @@
+"""Lets all readers at the same position share one wait for the next record, so that idle readers cost nothing."""
+
+import asyncio
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ottla.cluster.messaging.consumers.batch_read import BatchRead
+from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.lost_records import confirmed_loss
+from ottla.cluster.messaging.consumers.partition_leader_client import ReadBatches
+from ottla.common.callbacks import Callbacks
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import Refusal
+
+OnReadable = Callable[[int, Refusal | None], None]
+"""Gets the partition, and the error if it cannot be read. Each reader raises an exception of its own."""
+
+_ABORTED = Refusal(ErrorCode.BROKER_NOT_AVAILABLE, "this node has stopped reading: continue at another one", True)
+
+
+class _Wait(NamedTuple):
+    task: asyncio.Task[None]
+    callbacks: Callbacks[int, Refusal | None]
+
+
+class RecordWaits:
+    """The waits of one node. They keep no records: a reader that is slow would hold them for all its partitions."""
+
+    def __init__(self, dependencies: ConsumerDependencies, registry: ConsumerRegistry) -> None:
+        self._node = dependencies
+        self._registry = registry
+        self._waits: dict[ReadBatches, _Wait] = {}
+
+    def __len__(self) -> int:
+        return len(self._waits)
+
+    def add_waiter(self, query: ReadBatches, on_readable: OnReadable) -> None:
+        """Call `on_readable` once, when the query has an outcome. Raises NotServingError."""
+        if query not in self._waits:
+            callbacks: Callbacks[int, Refusal | None] = Callbacks()
+            task = self._registry.supervise(self._wait(query, callbacks), f"the readers of {query.topic}")
+            self._waits[query] = _Wait(task, callbacks)
+        self._waits[query].callbacks.add(on_readable)
+
+    def remove_waiter(self, query: ReadBatches, on_readable: OnReadable) -> None:
+        """Forget a callback that has not been called."""
+        callbacks = self._waits[query].callbacks
+        callbacks.discard(on_readable)
+        if not callbacks:
+            self._waits.pop(query).task.cancel()
+
+    async def _wait(self, query: ReadBatches, callbacks: Callbacks[int, Refusal | None]) -> None:
+        refusal: Refusal | None = _ABORTED
+        try:
+            while not confirmed_loss(self._node.metadata_view.image, query.topic, query.partition, query.offset):
+                if len((await BatchRead(self._node, query).fetch_batches()).batches):
+                    break
+            refusal = None
+        except OttlaError as error:
+            refusal = Refusal.of(error)
+        finally:
+            if callbacks:
+                del self._waits[query]
+                callbacks.run(query.partition, refusal)

@@ -1,0 +1,209 @@
+"""Reads the partitions of a topic in turn, and keeps the cursor that says how far it has come.
+
+Each partition is in one of these states:
+
+- *ready*: it may have records, and waits for its turn.
+- *open*: its batches are in memory. Only one partition is open at a time, so a reader holds one read at most.
+- *waiting*: it is at its end, or has no leader. `RecordWaits` makes it ready again, and the others continue meanwhile.
+- *done*: it has caught up, and the client wants no more.
+
+The cursor moves only in `advance_cursor`, so open batches can be dropped at any time. It must never pass a record that
+the caller has not seen: each read names the topic id and the last leader epoch, and the replica checks both.
+"""
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+
+from ottla.cluster.messaging.consumers.batch_read import WAIT_MS, BatchRead
+from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
+from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
+from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.log_continuity import Continuation, TopicRecreatedError
+from ottla.cluster.messaging.consumers.lost_records import LostRecordsError, confirmed_loss
+from ottla.cluster.messaging.consumers.partition_leader_client import ReadBatches
+from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX, Cursor, Position
+from ottla.cluster.messaging.reading.record_waits import RecordWaits
+from ottla.cluster.peers.rpc import ATTEMPT_S
+from ottla.cluster.services.fetch import Fetched
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import InvalidRequestError, Refusal, UnknownTopicError
+from ottla.kraft.metadata.image import TopicImage
+from ottla.records.batch import iter_headers
+from ottla.records.record import Record
+from ottla.storage.leader_epochs import LeaderEpochs
+
+
+class OpenBatches:
+    """The result of one read, which is decoded in portions."""
+
+    def __init__(self, fetched: Fetched, offset: int, end_offset: int) -> None:
+        self.partition = fetched.partition
+        self.end_offset = end_offset
+        self.size = len(fetched.batches)
+        self.is_last = end_offset >= fetched.last_stable_offset
+        self.records: Sequence[Record] = ()
+        """The decoded records that follow the cursor."""
+        self.unpacker = BatchUnpacker(fetched.batches, offset, f"{fetched.topic}-{fetched.partition}")
+        self.epochs = LeaderEpochs(
+            (header.partition_leader_epoch, header.base_offset) for _, header in iter_headers(fetched.batches)
+        )
+
+    async def decode_records(self) -> None:
+        """Refill `records` if it is empty. It stays empty at the end. Raises CorruptBatchError."""
+        if not self.records:
+            self.records = [record for record in await self.unpacker.next() if record.offset < self.end_offset]
+
+
+class TopicReader:
+    """The state of one Read call. It checks no rights."""
+
+    def __init__(
+        self,
+        dependencies: ConsumerDependencies,
+        waits: RecordWaits,
+        topic: TopicImage,
+        cursor: Cursor,
+        end_offsets: Mapping[int, int],
+        *,
+        stops_at_end: bool,
+    ) -> None:
+        """The reader has caught up at `end_offsets`. With `stops_at_end`, it reads no further."""
+        self._node = dependencies
+        self._waits = waits
+        self._topic = topic
+        self._stops_at_end = stops_at_end
+        self.cursor = cursor
+        self._end_offsets = {index: end for index, end in end_offsets.items() if cursor.positions[index].offset < end}
+        """Of the partitions that have not caught up."""
+        self._ready = dict.fromkeys(self._end_offsets if stops_at_end else cursor.positions)
+        self._waiting: dict[int, ReadBatches] = {}
+        self._failed: set[int] = set()
+        """The partitions whose latest read has failed."""
+        self._refusal: Refusal | None = None
+        self.batches: OpenBatches | None = None
+        self.changed = asyncio.Event()
+        """Set when the caller should look at `check_topic` and `has_work` again."""
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a partition is open or ready."""
+        return self.batches is not None or bool(self._ready)
+
+    @property
+    def has_caught_up(self) -> bool:
+        """Whether the cursor has reached the end offsets."""
+        return not self._end_offsets
+
+    def check_topic(self) -> None:
+        """Add the topic's new partitions. Raises OttlaError if the reader cannot continue at this node."""
+        if self._node.lease.has_lost_cluster:
+            raise NotServingError("this node has lost its cluster: continue at another node, with the last cursor")
+        topic = self._node.metadata_view.image.topics_by_name.get(self._topic.name)
+        if topic is None:
+            raise UnknownTopicError(f"the topic {self._topic.name} was deleted")
+        if topic is not self._topic:
+            self._apply_topic(topic)
+        if self._refusal is not None:
+            raise self._refusal.to_error()
+
+    def _apply_topic(self, topic: TopicImage) -> None:
+        if topic.topic_id != self.cursor.topic_id:
+            raise TopicRecreatedError(topic.name)
+        for index in self._end_offsets:
+            if topic.partitions[index].unclean_epoch != self._topic.partitions[index].unclean_epoch:
+                # The log may never reach the old end offset again.
+                raise NotServingError(f"{topic.name}-{index} had an unclean election: call again with the last cursor")
+        if self.cursor.is_whole_topic and not self._stops_at_end:
+            check_partition_count(topic.name, topic.partitions)
+            for index in range(len(self._topic.partitions), len(topic.partitions)):
+                self.cursor.positions[index] = Position(0)
+                self._ready[index] = None
+        self._topic = topic
+
+    async def open_batches(self, max_bytes: int) -> None:
+        """Read the next ready partition. `batches` stays None if it has no records now. Raises OttlaError."""
+        assert self.batches is None
+        partition = next(iter(self._ready))
+        del self._ready[partition]
+        query = self._query(partition, max_bytes, 0)
+        if loss := confirmed_loss(self._node.metadata_view.image, query.topic, partition, query.offset):
+            raise LostRecordsError(
+                f"the offsets {loss.start_offset} to {loss.end_offset - 1} of {query.topic}-{partition} are lost in "
+                "the object store: see `ottla backup status`"
+            )
+        try:
+            fetched = await BatchRead(self._node, query).fetch_batches(ATTEMPT_S)
+        except OttlaError as error:
+            if not error.retriable or partition in self._failed:
+                self.check_topic()
+                raise
+            # The wait keeps trying, without holding up the other partitions.
+            self._failed.add(partition)
+            self._wait_for_records(partition)
+            return
+        self._failed.discard(partition)
+        if not len(fetched.batches):
+            self._wait_for_records(partition)
+        elif self._stops_at_end:
+            self.batches = OpenBatches(fetched, query.offset, min(fetched.next_offset, self._end_offsets[partition]))
+        else:
+            self.batches = OpenBatches(fetched, query.offset, fetched.next_offset)
+
+    def advance_cursor(self, count: int) -> None:
+        """Move past `count` decoded records. If there were none, move past the markers and gaps after the last one."""
+        batches = self.batches
+        assert batches is not None
+        assert count or not batches.records
+        partition = batches.partition
+        offset = batches.records[count - 1].offset + 1 if count else batches.end_offset
+        batches.records = batches.records[count:]
+        self.cursor.positions[partition] = Position(offset, batches.epochs.epoch_at(offset - 1))
+        if partition in self._end_offsets and offset >= self._end_offsets[partition]:
+            del self._end_offsets[partition]
+        if offset < batches.end_offset:
+            return
+        self.batches = None
+        if self._stops_at_end and partition not in self._end_offsets:
+            return
+        if batches.is_last:
+            self._wait_for_records(partition)
+        else:
+            self._ready[partition] = None
+
+    def drop_batches(self) -> None:
+        """Free the open batches. Their remaining records are read again."""
+        if self.batches is not None:
+            self._ready[self.batches.partition] = None
+            self.batches = None
+
+    def close(self) -> None:
+        """Stop waiting for records."""
+        for query in self._waiting.values():
+            self._waits.remove_waiter(query, self._on_readable)
+        self._waiting.clear()
+        self.batches = None
+
+    def _query(self, partition: int, max_bytes: int, wait_ms: int) -> ReadBatches:
+        offset, last_epoch = self.cursor.positions[partition]
+        continuation = Continuation(self.cursor.topic_id, last_epoch)
+        return ReadBatches(self._topic.name, partition, offset, max_bytes, wait_ms, continuation)
+
+    def _wait_for_records(self, partition: int) -> None:
+        query = self._query(partition, 1, WAIT_MS)
+        self._waits.add_waiter(query, self._on_readable)
+        self._waiting[partition] = query
+
+    def _on_readable(self, partition: int, refusal: Refusal | None) -> None:
+        del self._waiting[partition]
+        self._ready[partition] = None
+        self._refusal = self._refusal or refusal
+        self.changed.set()
+
+
+def check_partition_count(topic: str, partitions: Collection[int]) -> None:
+    """Raise InvalidRequestError if a cursor cannot hold these partitions."""
+    if len(partitions) > PARTITIONS_MAX:
+        raise InvalidRequestError(
+            f"this call would read {len(partitions)} partitions of {topic}, and the maximum is {PARTITIONS_MAX}: "
+            "select some with `partitions`, and read the others in further calls"
+        )
