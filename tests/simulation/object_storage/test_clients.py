@@ -43,6 +43,7 @@ from tests.cluster.security.authorization.secured import (
     secured_node,
 )
 from tests.simulation.brokers import TOPIC
+from tests.simulation.messages.readers import Reader, snapshot
 from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S, TIERED, URL, BackedUpCluster, connected
 from tests.support.callers import ANYBODY
 
@@ -80,6 +81,19 @@ async def test_readers_name_a_missing_object_and_skip_nothing(caplog: pytest.Log
         assert sum(key in line.getMessage() for line in caplog.records if line.name == "ottla") == 1
         cluster.stores.objects[key] = stored
         assert [(await consumer.poll(LIMIT_S, 1))[0].offset for _ in range(40)] == list(range(40))
+
+
+async def test_read_replays_remote_records_and_names_a_loss() -> None:
+    async with with_remote_records() as (cluster, _):
+        for node_id in cluster.ids:
+            reader = await snapshot(cluster, node_id)
+            assert list(map(int, reader.values)) == list(range(40))
+            rest = await snapshot(cluster, node_id, cursor=reader.responses[1].cursor)
+            assert rest.values == reader.values[len(reader.responses[1].records) :]
+    async with with_remote_records() as (cluster, _):
+        cluster.lose_object(0)
+        reader = Reader(cluster, cluster.ids[0])
+        assert ((await reader.end()).partition(":")[0], reader.values) == ("DATA_LOSS", [])
 
 
 async def test_pull_continues_after_a_long_outage() -> None:

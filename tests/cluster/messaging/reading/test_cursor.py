@@ -1,0 +1,51 @@
+"""A cursor survives its text form, and no other text is taken for one."""
+
+from uuid import UUID
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ottla.cluster.messaging.reading import cursor as cursors
+from ottla.cluster.messaging.reading.cursor import CURSOR_BYTES_MAX, PARTITIONS_MAX, Cursor, Position, parse_cursor
+from ottla.kraft.metadata.errors import InvalidRequestError
+
+SMALL = Cursor(UUID(int=7), True, {0: Position(5, 1), 1: Position(0)})
+
+
+def test_the_largest_cursor_fits() -> None:
+    positions = {2**24 - 1 - index: Position(2**63 - 1, 2**31 - 1) for index in range(PARTITIONS_MAX)}
+    cursor = Cursor(UUID(int=7), False, positions)
+    assert len(cursor.to_text()) <= CURSOR_BYTES_MAX
+    assert parse_cursor(cursor.to_text()) == cursor
+
+
+def test_cursors_that_clients_have_stored_stay_readable() -> None:
+    assert parse_cursor("AQEAAAAAAAAAAAAAAAAAAAAHAAAAAAAAAAAAAAUAAAABAAABAAAAAAAAAAD_____CDh28w") == SMALL
+
+
+def test_a_cursor_that_was_cut_short_is_refused() -> None:
+    text = SMALL.to_text()
+    for length in range(len(text)):
+        with pytest.raises(InvalidRequestError, match="is not a cursor"):
+            parse_cursor(text[:length])
+
+
+@given(st.text())
+def test_other_text_is_refused(text: str) -> None:
+    with pytest.raises(InvalidRequestError):
+        parse_cursor(text)
+
+
+@pytest.mark.parametrize("positions", [{}, {0: Position(-1)}, {0: Position(0, -2)}])
+def test_made_up_positions_are_refused(positions: dict[int, Position]) -> None:
+    with pytest.raises(InvalidRequestError):
+        parse_cursor(Cursor(UUID(int=7), True, positions).to_text())
+
+
+def test_a_newer_version_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cursors, "VERSION", 2)
+    text = SMALL.to_text()
+    monkeypatch.undo()
+    with pytest.raises(InvalidRequestError, match="has version 2"):
+        parse_cursor(text)
