@@ -1,5 +1,11 @@
-"""Identifies the client of a gRPC or HTTP call, by its `authorization` header or by its certificate."""
+"""Identifies the client of a gRPC or HTTP call, by its `authorization` header or by its certificate.
 
+A stream lasts only as long as these credentials.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from ottla.certificates.errors import CertificateError
@@ -7,6 +13,7 @@ from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.authenticator import CERTIFICATE
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
+from ottla.cluster.security.authentication.sessions import EXPIRED
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 
 
@@ -46,3 +53,42 @@ async def login_of_call(security: ListenerSecurity, caller: Caller, presented: P
     if security.authenticator is not None:
         security.authenticator.note_certificate(caller, presented.connection, login)
     return login
+
+
+@asynccontextmanager
+async def stream_session(security: ListenerSecurity, caller: Caller, login: Login) -> AsyncIterator[None]:
+    """Cancel the block when the credentials expire or are revoked, and raise LoginFailedError."""
+    authenticator = security.authenticator
+    if authenticator is None:
+        yield
+        return
+    stream = _CancellableStream()
+    authenticator.sessions.open_session(stream, login)
+    try:
+        async with asyncio.timeout(None) as stream.timeout:
+            yield
+    except TimeoutError:
+        if not stream.reason:
+            raise
+    finally:
+        stream.timeout = None
+        authenticator.sessions.forget_session(stream)
+    if stream.reason:
+        authenticator.report_ended_session(caller, stream.reason)
+        raise LoginFailedError(f"{stream.reason}: open the stream again with valid credentials")
+
+
+class _CancellableStream:
+    """Cancels the handler of a stream when its session ends."""
+
+    def __init__(self) -> None:
+        self.timeout: asyncio.Timeout | None = None
+        self.reason = ""
+
+    def expire_session(self) -> None:
+        self.end_session(EXPIRED)
+
+    def end_session(self, reason: str) -> None:
+        if self.timeout is not None:
+            self.reason = reason
+            self.timeout.reschedule(0)

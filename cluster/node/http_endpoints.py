@@ -7,12 +7,14 @@ from ottla.cluster.counters import NodeCounters
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
+from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_pages
 from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage, StartupPage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.logins import HttpLogins
 from ottla.cluster.listeners.http.origins import AllowedOrigins
+from ottla.cluster.listeners.http.read_events import HttpRead
 from ottla.cluster.listeners.http.router import HttpPage, HttpRouter
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.server import KafkaListener
@@ -23,6 +25,7 @@ from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.node.platform import HostMember
 from ottla.cluster.services.send_budget import SendBudget
+from ottla.cluster.settings.cgroup_limits import memory_share
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.node_log import get_logger
@@ -56,14 +59,15 @@ class HttpEndpoints:
             "/startupz": StartupPage(None, hides_reason=self._hides_reasons),
         }
         self._calls = ConnectCalls()
+        self._origins = AllowedOrigins(config.http_allowed_origins.replace(",", " ").split())
+        self._read = HttpRead(security, self._origins, self._calls.capacity)
         self.console = NodeConsole(config, node_security)
 
     async def serve_endpoints(self, advertised: Mapping[str, Endpoint]) -> None:
         """Serve until cancelled. Requests may use the host names of the `advertised` endpoints."""
         names = [endpoint.host for endpoint in advertised.values()]
         hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
-        origins = AllowedOrigins(self._config.http_allowed_origins.replace(",", " ").split())
-        site = HttpRouter(hosts, self._pages, self._calls, origins, self._logins, self.console)
+        site = HttpRouter(hosts, self._pages, self._calls, self._origins, self._logins, self.console, self._read)
         if self._config.console_enable:
             for listener in self.listeners:
                 scheme = "https" if listener.security.protocol.uses_tls else "http"
@@ -107,8 +111,13 @@ class HttpEndpoints:
             "Acknowledge": UnaryCall(pull.acknowledge),
         }
         self._calls.serve_calls(calls, broker.authorizer, broker.quotas)
+        traffic, memory = self.counters.traffic, memory_share(self._config)
+        self._read.serve_readers(
+            GrpcRead(broker.messaging.reads, broker.admin, broker.authorizer, broker.quotas, traffic, memory)
+        )
 
     async def end_http_calls(self) -> None:
         """End all calls, so that their clients move to other nodes. Pages are still served."""
         await self.console.end_console_requests()
         await self._calls.close()
+        await self._read.close()

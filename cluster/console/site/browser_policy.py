@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from ottla.cluster.console.site.errors import ConsoleDeniedError
+from ottla.cluster.listeners.http.origins import is_same_origin
 
 _DENY_ALL = "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 _OWN_ORIGIN = ("Cross-Origin-Resource-Policy", "same-origin")
@@ -24,17 +25,8 @@ def page_headers(node_urls: Iterable[str]) -> list[tuple[str, str]]:
 
 
 def refuse_other_sites(headers: Mapping[str, str]) -> None:
-    """Raise ConsoleDeniedError if a page of another origin has sent the request. Programs send neither header.
-
-    Browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses. Elsewhere they send `Origin`, except with a
-    GET whose response the page cannot read.
-    """
-    site, origin = headers.get("sec-fetch-site"), headers.get("origin")
-    if site is not None:
-        is_own = site in ("same-origin", "none")
-    else:
-        is_own = origin is None or origin.partition("://")[2] == headers.get("host")
-    if not is_own:
+    """Raise ConsoleDeniedError if a page of another origin has sent the request."""
+    if not is_same_origin(headers):
         raise ConsoleDeniedError(
             "a page of another origin has sent this request: only the console's own pages and programs may use its API"
         )

@@ -1,21 +1,19 @@
 """Identifies the client of each gRPC call, before its first message is read."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Protocol
 
 import grpc
 from grpc_health.v1 import health, health_pb2
 
-from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call
+from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call, stream_session
 from ottla.cluster.listeners.grpc.caller import Context, host_of, set_caller
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
-from ottla.cluster.security.authentication.sessions import EXPIRED
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 
 WATCHERS_MAX = 32
@@ -73,43 +71,9 @@ class SecureLogins(Logins):
         set_caller(caller)
         return caller, login
 
-    @asynccontextmanager
-    async def session(self, caller: Caller, login: Login) -> AsyncIterator[None]:
+    def session(self, caller: Caller, login: Login) -> AbstractAsyncContextManager[None]:
         """Cancel the block when the credentials expire or are revoked, and raise LoginFailedError."""
-        authenticator = self.security.authenticator
-        if authenticator is None:
-            yield
-            return
-        stream = _CancellableStream()
-        authenticator.sessions.open_session(stream, login)
-        try:
-            async with asyncio.timeout(None) as stream.timeout:
-                yield
-        except TimeoutError:
-            if not stream.reason:
-                raise
-        finally:
-            stream.timeout = None
-            authenticator.sessions.forget_session(stream)
-        if stream.reason:
-            authenticator.report_ended_session(caller, stream.reason)
-            raise LoginFailedError(f"{stream.reason}: open the stream again with valid credentials")
-
-
-class _CancellableStream:
-    """Cancels the handler of a stream when its session ends."""
-
-    def __init__(self) -> None:
-        self.timeout: asyncio.Timeout | None = None
-        self.reason = ""
-
-    def expire_session(self) -> None:
-        self.end_session(EXPIRED)
-
-    def end_session(self, reason: str) -> None:
-        if self.timeout is not None:
-            self.reason = reason
-            self.timeout.reschedule(0)
+        return stream_session(self.security, caller, login)
 
 
 class AnonymousHealth:

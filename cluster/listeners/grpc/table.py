@@ -58,7 +58,7 @@ class Method:
     """The quota for the call's bytes. The quota for request time applies to all methods."""
     limits: Limits = Limits.NESTED
     http: bool = False
-    """Whether the HTTP listener serves it, too."""
+    """Whether the HTTP listener serves it as a unary call, too."""
 
     @property
     def descriptor(self) -> MethodDescriptor:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import grpc
 from google.protobuf.message import Message
 
-from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
+from ottla.cluster.listeners.grpc.dispatcher import Capacity, Dispatcher
 from ottla.cluster.listeners.grpc.limits.item_limits import Body
 from ottla.cluster.listeners.grpc.table import METHODS, Method
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
@@ -77,10 +77,11 @@ class ConnectCalls:
     def __init__(self) -> None:
         self._routes: Mapping[str, _Route] | None = None
         self._open = OpenCalls()
+        self.capacity: Capacity = _RunningCalls()
 
     def serve_calls(self, calls: Mapping[str, UnaryCall], authorizer: Authorizer, quotas: ClientQuotas) -> None:
         """Serve the methods that the table marks for HTTP. Raises KeyError if `calls` lacks the name of one."""
-        dispatcher = Dispatcher(authorizer, quotas, _RunningCalls())
+        dispatcher = Dispatcher(authorizer, quotas, self.capacity)
         self._routes = {row.path: _Route(row, calls[row.name], dispatcher) for row in METHODS.values() if row.http}
 
     async def close(self) -> None:
@@ -140,7 +141,7 @@ class ConnectCalls:
         undelivered = None
         if call.undelivered is not None:
             undelivered = partial(call.undelivered, sender.caller, message, result)
-        written = await self._encode(form, result)
+        written = await encode_message(form, result)
         return HttpResponse(200, form.content_type, [written], undelivered=undelivered)
 
     async def _read(self, kind: type[Message], form: MessageFormat, body: Body, zipped: bool) -> Message:
@@ -148,10 +149,12 @@ class ConnectCalls:
             return form.read(kind, body)
         return await run_in_cpu_thread(_read, kind, form, body, zipped)
 
-    async def _encode(self, form: MessageFormat, message: Message) -> bytes:
-        if message.ByteSize() <= MAX_BYTES_PER_STEP:
-            return form.write(message)
-        return await run_in_cpu_thread(form.write, message)
+
+async def encode_message(form: MessageFormat, message: Message) -> bytes:
+    """Encode a response without blocking the event loop."""
+    if message.ByteSize() <= MAX_BYTES_PER_STEP:
+        return form.write(message)
+    return await run_in_cpu_thread(form.write, message)
 
 
 def _read(kind: type[Message], form: MessageFormat, body: Body, zipped: bool) -> Message:

@@ -77,14 +77,16 @@ class HttpConnection:
             if request is None:
                 return
             response = ResponseWriter(self._http, self._writer, WRITE_TIMEOUT_S)
-            sender = HttpPeer(self._http, self._reader, self._writer, self._caller, self._budget, response)
+            sender = HttpPeer(
+                self._http, self._reader, self._writer, self._caller, self._budget, self._unsent, response
+            )
             self._sender = sender
             try:
                 answer = await self._answer(request, sender)
                 # If the handler did not read the whole body, the connection ends with the response.
                 last = not self._is_request_complete()
                 if answer is not None:
-                    with self._unsent.reserve(sender.caller.principal, self) as reservation:
+                    with sender.reserve_response() as reservation:
                         answer = _within_budget(answer, reservation)
                         await self._send(answer, last=last, head_only=request.method == "HEAD")
             except HttpPeerError as error:
@@ -137,6 +139,9 @@ class HttpConnection:
     async def _refuse(self, status: int, reason: str) -> None:
         if self._http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             await self._send(refusal(status, reason), last=True)
+        elif self._writer.transport.get_write_buffer_size():
+            # A client that has closed only its own side could keep the rest of a stream in memory forever.
+            self._writer.transport.abort()
 
     async def _send(self, response: HttpResponse, *, last: bool, head_only: bool = False) -> None:
         headers = list(response.headers)

@@ -10,6 +10,7 @@ from binascii import a2b_base64
 from collections.abc import Iterable, Mapping
 from functools import cache
 from typing import Any, TypeVar, cast
+from urllib.parse import parse_qs
 
 from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
@@ -22,6 +23,10 @@ SHOWN_CHARS_MAX = 60
 """Maximum number of characters of a client's input in an error message."""
 WELL_KNOWN = "google.protobuf."
 """Prefix of the types whose JSON differs from their fields."""
+MAP_KEY_CHARS_MAX = 249
+"""The longest keys are the names of topics."""
+PARAMETERS_MAX = 512
+"""Enough for a number and an offset for each partition of a Read."""
 
 M = TypeVar("M", bound=Message)
 
@@ -38,6 +43,49 @@ def read_json(kind: type[M], body: Body) -> M:
     return message
 
 
+def read_query(kind: type[M], query: str) -> M:
+    """Decode a message from the query of a URL, with the names and values of JSON. Raises InvalidRequestError.
+
+    A list repeats its parameter, and so does a map, with values of the form `KEY:VALUE`.
+    """
+    if not query.isascii():
+        raise InvalidRequestError("the query has characters that are not ASCII: use percent-encoding")
+    try:
+        parameters = parse_qs(query, keep_blank_values=True, errors="strict", max_num_fields=PARAMETERS_MAX)
+    except ValueError:
+        raise InvalidRequestError(f"the query must be UTF-8, with at most {PARAMETERS_MAX} parameters") from None
+    descriptor = cast("Descriptor", kind.DESCRIPTOR)
+    texts: dict[FieldDescriptor, list[str]] = {}
+    for name, values in parameters.items():
+        texts.setdefault(_field(descriptor, name, descriptor.name), []).extend(values)
+    message = kind()
+    _fill(message, {field.json_name: _json_value(field, values) for field, values in texts.items()}, descriptor.name)
+    return message
+
+
+def _json_value(field: FieldDescriptor, texts: list[str]) -> object:
+    if _is_map(field):
+        entries = {key: value for key, _, value in (text.partition(":") for text in texts) if value}
+        if len(entries) < len(texts):
+            raise InvalidRequestError(
+                f"{field.json_name} is {_shown(', '.join(texts))}: use KEY:VALUE, once for each key"
+            )
+        return entries
+    if field.is_repeated:
+        return texts
+    if len(texts) > 1:
+        raise InvalidRequestError(f"the query has {field.json_name} {len(texts)} times: give it once")
+    if field.type != field.TYPE_BOOL:
+        return texts[0]
+    if texts[0] not in ("true", "false"):
+        raise InvalidRequestError(f"{field.json_name} is {_shown(texts[0])!r}: use true or false")
+    return texts[0] == "true"
+
+
+def _is_map(field: FieldDescriptor) -> bool:
+    return field.message_type is not None and field.message_type.GetOptions().map_entry
+
+
 def _unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
@@ -49,12 +97,9 @@ def _fill(message: Message, document: object, path: str) -> None:
     """Set the fields of a message. Errors name its position by `path`."""
     if not isinstance(document, dict):
         raise InvalidRequestError(f"{path} must be an object, not {_shown(document)}")
-    fields = _fields(cast("Descriptor", message.DESCRIPTOR))
+    kind = cast("Descriptor", message.DESCRIPTOR)
     for name, value in document.items():
-        field = fields.get(name)
-        if field is None:
-            names = ", ".join(dict.fromkeys(known.json_name for known in fields.values()))
-            raise InvalidRequestError(f"{path} has no field {_shown(name)}; its fields are {names}")
+        field = _field(kind, name, path)
         if value is None:
             continue
         where = f"{path}.{name}"
@@ -65,11 +110,19 @@ def _fill(message: Message, document: object, path: str) -> None:
             raise InvalidRequestError(f"{where} cannot be {_shown(value)}: {reason}") from None
 
 
+def _field(kind: Descriptor, name: str, path: str) -> FieldDescriptor:
+    field = _fields(kind).get(name)
+    if field is None:
+        names = ", ".join(known.json_name for known in kind.fields)
+        raise InvalidRequestError(f"{path} has no field {_shown(name)}; its fields are {names}")
+    return field
+
+
 def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> None:
     kind = field.message_type
     is_text = field.type in (field.TYPE_STRING, field.TYPE_BYTES)
-    if not is_text and (kind is None or kind.full_name.startswith(WELL_KNOWN)):
-        if isinstance(value, str) and len(value) > SHOWN_CHARS_MAX:
+    if not is_text and (kind is None or _is_map(field) or kind.full_name.startswith(WELL_KNOWN)):
+        if _has_long_text(value):
             raise ValueError("it is too long")
         json_format.ParseDict({field.json_name: value}, message)
         return
@@ -86,6 +139,16 @@ def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> No
     else:
         target.SetInParent()
         _fill(target, value, where)
+
+
+def _has_long_text(value: object) -> bool:
+    if isinstance(value, dict):
+        return any(len(key) > MAP_KEY_CHARS_MAX or _is_long(item) for key, item in value.items())
+    return _is_long(value)
+
+
+def _is_long(value: object) -> bool:
+    return isinstance(value, str) and len(value) > SHOWN_CHARS_MAX
 
 
 def _text(field: FieldDescriptor, value: object) -> str | bytes:

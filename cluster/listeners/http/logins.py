@@ -32,12 +32,15 @@ class HttpLogins:
         except LoginUnavailableError as error:
             return refused(error)
         except LoginFailedError as error:
-            schemes = () if security.authenticator is None else security.authenticator.schemes
-            return refused(error)._replace(
-                headers=[("WWW-Authenticate", f'{scheme} realm="ottla"') for scheme in schemes]
-            )
+            return login_refusal(security, error)
         sender.caller = sender.caller._replace(principal=login.principal)
         return None
+
+
+def login_refusal(security: ListenerSecurity, error: LoginFailedError) -> HttpResponse:
+    """Return status 401, with the schemes that the listener accepts."""
+    schemes = () if security.authenticator is None else security.authenticator.schemes
+    return refused(error)._replace(headers=[("WWW-Authenticate", f'{scheme} realm="ottla"') for scheme in schemes])
 
 
 def presented_credentials(request: HttpRequest, sender: "HttpPeer") -> PresentedCredentials:

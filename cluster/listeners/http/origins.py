@@ -1,15 +1,16 @@
 """Decides which web pages may call a node from a browser: CORS, https://fetch.spec.whatwg.org/#http-cors-protocol.
 
 Before a browser sends JSON to another origin than the page's own, it asks for permission with OPTIONS. Without
-permission it does not send the call.
+permission it does not send the call. It sends a GET without asking, so Read checks the origin itself.
 """
 
 from collections.abc import Iterable, Mapping
 
 REQUEST_HEADERS = (
-    "Authorization, Content-Type, Content-Encoding, Connect-Protocol-Version, Connect-Timeout-Ms, X-User-Agent"
+    "Authorization, Content-Type, Content-Encoding, Connect-Protocol-Version, Connect-Timeout-Ms, X-User-Agent, "
+    "Last-Event-ID"
 )
-"""The headers that Connect's clients send. No response header needs to be exposed to web pages."""
+"""The headers that Connect's clients and readers send. No response header needs to be exposed to web pages."""
 PERMISSION_S = 600
 """How long a browser may cache a permission, and thus how long a revoked one may stay valid."""
 
@@ -42,5 +43,21 @@ class AllowedOrigins:
             ("Access-Control-Max-Age", str(PERMISSION_S)),
         ]
 
+    def permits_get(self, request_headers: Mapping[str, str]) -> bool:
+        """Whether a request without a preflight comes from a program, or from a page that may call this node."""
+        return self._allows(request_headers) or is_same_origin(request_headers)
+
     def _allows(self, request_headers: Mapping[str, str]) -> bool:
         return request_headers.get("origin", "") in self._origins
+
+
+def is_same_origin(headers: Mapping[str, str]) -> bool:
+    """Return False if the headers show that a page of another origin has sent the request.
+
+    Browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses. Elsewhere they send `Origin`, except with a
+    GET whose response the page cannot read. Programs send neither header.
+    """
+    site, origin = headers.get("sec-fetch-site"), headers.get("origin")
+    if site is not None:
+        return site in ("same-origin", "none")
+    return origin is None or origin.partition("://")[2] == headers.get("host")

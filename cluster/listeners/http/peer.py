@@ -11,6 +11,7 @@ from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.common.concurrency import wait_for_futures
 
 READ_BYTES = 16 << 10
@@ -35,6 +36,7 @@ class HttpPeer:
         writer: asyncio.StreamWriter,
         caller: Caller,
         budget: BodyBudget,
+        unsent: SendBudget,
         response: ResponseWriter,
     ) -> None:
         """A handler that streams its response writes it to `response`."""
@@ -44,6 +46,7 @@ class HttpPeer:
         self._reader = reader
         self._writer = writer
         self._budget = budget
+        self._unsent = unsent
         self._held_bytes = 0
         self.sending = False
         """Whether a part of the body is still missing."""
@@ -52,6 +55,10 @@ class HttpPeer:
     def transport(self) -> asyncio.BaseTransport:
         """The client's connection."""
         return self._writer.transport
+
+    def reserve_response(self) -> Reservation:
+        """Return an empty reservation in the listener's budget for responses."""
+        return self._unsent.reserve(self.caller.principal, self._writer)
 
     async def body(self, max_bytes: int, declared: str) -> bytearray:
         """Return the whole body. `declared` is its Content-Length, or empty. Raises HttpPeerError, TooManyItemsError,

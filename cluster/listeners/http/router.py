@@ -60,6 +60,16 @@ class MessageCalls(Protocol):
         ...
 
 
+class StreamedCall(Protocol):
+    """Serves a call with a stream of responses. It checks the login itself, because the stream must end with it."""
+
+    path: str
+
+    async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+        """Return the response, or None if it was streamed. Raises HttpPeerError, OSError."""
+        ...
+
+
 class WebConsole(Protocol):
     """Serves the console. It identifies its callers itself, and no page of another origin may use it."""
 
@@ -91,6 +101,7 @@ class HttpRouter:
         origins: AllowedOrigins | None = None,
         logins: LoginCheck | None = None,
         console: WebConsole | None = None,
+        read: StreamedCall | None = None,
     ) -> None:
         """Without `origins`, no web page of another origin may send requests."""
         self._hosts = hosts
@@ -99,6 +110,7 @@ class HttpRouter:
         self._pages = pages
         self._calls = calls
         self._console = console
+        self._read = read
 
     async def answer(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse | None:
         """Answer a request, with the CORS headers for browsers. Returns None if the response was streamed. Raises
@@ -108,10 +120,12 @@ class HttpRouter:
         if is_own_host and self._console is not None and self._console.has_path(request.path):
             return await self._console.answer(request, sender)
         response = await self._find(request, sender)
+        if response is None:
+            return None
         cors_headers = self._origins.headers(request.headers)
         return response._replace(headers=(*response.headers, *cors_headers)) if cors_headers else response
 
-    async def _find(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse:
+    async def _find(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse | None:
         """Return 421 for a foreign Host (RFC 9110, 15.5.20), 405 for methods other than GET and HEAD, 404 for unknown
         paths.
         """
@@ -123,16 +137,21 @@ class HttpRouter:
         permission = self._origins.preflight_headers(request.method, request.headers)
         if permission:
             return HttpResponse(200, "text/plain", [], permission)
+        if self._read is not None and request.path == self._read.path:
+            return await self._read.answer(request, sender)
         if self._logins is not None and (refused := await self._logins.log_in(request, sender)) is not None:
             return refused
         if self._calls is not None and request.path.startswith(CALLS):
             return await self._calls.answer(request, sender)
+        return await self._get_page(request._replace(caller=sender.caller))
+
+    async def _get_page(self, request: HttpRequest) -> HttpResponse:
         page = self._pages.get(request.path)
         if page is None:
             return refusal(404, f"there is no such page; the pages are {', '.join(sorted(self._pages))}")
         if request.method not in ("GET", "HEAD"):
             return refusal(405, f"{request.method} is not allowed here: use GET or HEAD")
-        return await page.get(request._replace(caller=sender.caller))
+        return await page.get(request)
 
 
 def json(status: int, value: Any) -> HttpResponse:
