@@ -33,7 +33,7 @@ ENVOY = (ROOT / "deploy/envoy/envoy.yaml").read_text("utf-8")
 def test_the_commands_of_the_guide_work_on_a_new_cluster(tmp_path: Path) -> None:
     """Local nodes take the place of the containers."""
     (grpcurl,) = go(MODULE, GRPCURL, tmp_path / "grpcurl")
-    start, publish, consume = blocks(GUIDE, "sh")
+    start, publish, read, curl = blocks(GUIDE, "sh")
     _, create = start.splitlines()
     with three_nodes(tmp_path / "cluster") as cluster:
         ottla(cluster, *create.removeprefix("docker compose exec node1 ottla ").split())
@@ -45,11 +45,15 @@ def test_the_commands_of_the_guide_work_on_a_new_cluster(tmp_path: Path) -> None
                 capture_output=True,
                 timeout=LIMIT_S,
             ).stdout
-            for command in (publish, consume)
+            for command in (publish, read, curl.replace("127.0.0.1:19391", cluster.node(1).http))
         ]
-    published, consumed = map(json.loads, responses)
-    assert published == json.loads(blocks(GUIDE, "json")[0])
-    assert [received["record"]["value_text"] for received in consumed["records"]] == ["hello"]
+    published, messages, events = responses
+    assert json.loads(published) == json.loads(blocks(GUIDE, "json")[0])
+    first, second = map(json.loads, re.findall(rb"^{.*?^}", messages, re.DOTALL | re.MULTILINE))
+    assert list(first) == ["cursor"]
+    assert [item["record"]["value_text"] for item in second["records"]] == ["hello"]
+    assert events.count(b'"valueText":"hello"') == 1
+    assert events.endswith(b"event: end\ndata: {}\n\n")
 
 
 def test_grpcurl_logs_in_as_the_reference_says(tmp_path: Path) -> None:

@@ -1,0 +1,64 @@
+"""Keeps the latest value of each key, and prints all after a change. Arguments: ADDRESSES TOPIC DELETE_RETENTION_MS."""
+
+import sys
+import threading
+import time
+
+import grpc
+from ottla.v1 import messaging_pb2 as pb
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
+
+from nodes import Nodes
+
+
+class Cache:
+    """The values of a topic up to a cursor."""
+
+    def __init__(self) -> None:
+        self.values: dict[bytes, bytes] = {}
+        self.cursor = ""
+        self.is_ready = False
+        # The cache has no key that was deleted before this time. The wall clock also runs while the machine sleeps.
+        self.synced_s = time.time()
+
+
+def follow(client: MessagingServiceStub, topic: str, cache: Cache, retention_s: float) -> None:
+    """Apply the responses of one call. Returns if the cache may have missed a tombstone."""
+    began_s = time.time()
+    request = pb.ReadRequest(topic=topic, cursor=cache.cursor, keepalive_ms=1000)
+    # Only caught_up proves that the cache is not behind, and it comes once in each call.
+    stream = client.Read(request, timeout=retention_s / 2)
+    while True:
+        # The node responds every second, so three seconds of silence mean that it hangs.
+        watchdog = threading.Timer(3, stream.cancel)
+        watchdog.start()
+        try:
+            response = next(stream)
+        finally:
+            watchdog.cancel()
+        if time.time() - cache.synced_s > retention_s:
+            stream.cancel()
+            return
+        for item in response.records:
+            if item.record.HasField("value"):
+                cache.values[item.record.key] = item.record.value
+            else:
+                cache.values.pop(item.record.key, None)  # a tombstone
+        cache.cursor = response.cursor
+        if response.caught_up:
+            cache.is_ready, cache.synced_s = True, began_s
+        if cache.is_ready and (response.records or response.caught_up):
+            print(b" ".join(b"%b=%b" % pair for pair in cache.values.items()).decode(errors="replace"), flush=True)
+
+
+nodes, cache = Nodes(sys.argv[1]), Cache()
+while True:
+    try:
+        follow(nodes.current, sys.argv[2], cache, int(sys.argv[3]) / 1000)
+        print("rebuilding: more than delete.retention.ms behind", file=sys.stderr)
+        cache = Cache()
+    except grpc.RpcError as error:
+        if error.code() == grpc.StatusCode.OUT_OF_RANGE:
+            print("rebuilding: the cursor is out of range", file=sys.stderr)
+            cache = Cache()
+        nodes.fail_over(error)
