@@ -245,6 +245,8 @@ class QuorumController:
                 await self._driver.read()
                 compared = await self.compare_logs(request.partitions)
                 request = msgspec.structs.replace(request, compared=compared)
+            elif isinstance(request, ReadIndex) and request.is_linearizable:
+                await self._driver.read()
             return await self._handle(request)
         except NotLeaderError as error:
             raise NotControllerError(str(error)) from error

@@ -231,7 +231,7 @@ class BrokerLease:
         if self.holds:
             # After this timeout the lease has expired, or a later heartbeat has renewed it and brought the metadata.
             with suppress(OttlaError):
-                await self._controller.call(ReadIndex(), self._session_timeout_ms / 1000)
+                await self._controller.call(ReadIndex(is_linearizable=True), self._session_timeout_ms / 1000)
 
     def renew_soon(self) -> None:
         """Send the next heartbeat early because the controller should learn of a change."""

@@ -92,6 +92,10 @@ class MetadataView:
             return False
         return True
 
+    async def confirm_metadata(self, timeout_s: float) -> None:
+        """Like `catch_up`, but never accept the answer of a replaced controller. Raises ControllerUnavailableError."""
+        await self._controller.call(ReadIndex(is_linearizable=True), timeout_s)
+
     async def confirm_acls(self, timeout_s: float = READ_INDEX_S) -> None:
         """Make sure that the ACLs that have just allowed a request are not outdated, as they may be without a lease.
 

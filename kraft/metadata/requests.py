@@ -346,6 +346,9 @@ class ReadIndex(_Request, frozen=True, tag="read_index"):
     everything that was committed at the time of the request (Raft paper, section 8, on read-only operations).
     """
 
+    is_linearizable: bool = False
+    """The controller first confirms its role with a majority. Otherwise one that was just replaced may still answer."""
+
 
 class FenceBroker(_Request, frozen=True, tag="fence"):
     """Fences a broker incarnation whose lease has expired or whose process was found dead. Reply: LeadersRebalanced,

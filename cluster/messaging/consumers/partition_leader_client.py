@@ -186,12 +186,14 @@ class PartitionLeaderClient:
         if find_discontinuity(partition, offset, continuation) is None:
             return partition
         # A leader that was replaced without knowing it lacks the records that a reader has got from its successor.
-        is_confirmed = await self._metadata_view.catch_up()
+        await self._metadata_view.confirm_metadata(ATTEMPT_S)
         partition = self._led_partition(topic, index)
-        error = find_discontinuity(partition, offset, continuation) if is_confirmed else None
+        if (error := find_discontinuity(partition, offset, continuation)) is None:
+            # What the caller has read before the wait may be from another log.
+            raise OffsetNotAvailableError(f"{partition.name} has just changed: try again")
         if isinstance(error, PositionTruncatedError):
             partition.log.require_complete()
-        raise error or OffsetNotAvailableError(f"the leader of {partition.name} cannot check offset {offset} yet")
+        raise error
 
     def _led_partition(self, topic: str, index: int) -> Partition:
         if self._metadata_view.image.partition(topic, index) is None:

@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
-from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
@@ -13,6 +12,7 @@ from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetR
 from ottla.cluster.messaging.reading.cursor import Cursor, Position
 from ottla.cluster.messaging.reading.record_waits import RecordWaits
 from ottla.cluster.messaging.reading.topic_reader import TopicReader, check_partition_count
+from ottla.cluster.peers.rpc import ATTEMPT_S
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.common.concurrency import run_to_their_ends
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
@@ -51,8 +51,7 @@ class ReadService:
         """Provide a reader whose positions the leaders have checked. Raises OttlaError."""
         self._registry.check_open()
         # With stale metadata, the reader could miss a new partition, or take its end offset from a replaced leader.
-        if not await self._node.metadata_view.catch_up():
-            raise NotCaughtUpError("this node cannot reach the controller: try another one")
+        await self._node.metadata_view.confirm_metadata(ATTEMPT_S)
         reader = await self._new_reader(options, self._node.metadata_view.image)
         readers = self._readers.setdefault(options.topic, {})
         readers[reader] = None

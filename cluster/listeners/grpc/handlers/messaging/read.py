@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.listeners.grpc.handlers import plain_records
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     DEFAULT_RESPONSE_BYTES,
@@ -18,6 +19,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
 from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.limits.throttling import PAUSE_MAX_S, CallThrottle
 from ottla.cluster.messaging.consumers.batch_read import READ_BYTES
+from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.consumers.record_too_large import exceeds_response
 from ottla.cluster.messaging.reading.cursor import CURSOR_BYTES_MAX, parse_cursor
 from ottla.cluster.messaging.reading.read_service import ReadOptions, ReadService
@@ -75,10 +77,14 @@ class GrpcRead:
         Raises OttlaError, and the errors of `write`.
         """
         options = _options(request)
-        await self.check_rights(caller, request.topic)
-        async with self._streams.slot("Read"), self.service.open_reader(options) as reader:
-            with reservation:
-                await _ReadSession(self, caller, request, reader, reservation).send_responses(write)
+        try:
+            await self.check_rights(caller, request.topic)
+            async with self._streams.slot("Read"), self.service.open_reader(options) as reader:
+                with reservation:
+                    await _ReadSession(self, caller, request, reader, reservation).send_responses(write)
+        except ControllerUnavailableError as error:
+            # Its own status would be DEADLINE_EXCEEDED, which clients do not retry.
+            raise NotServingError(f"this node cannot read now, so try another one: {error}") from None
 
     async def check_rights(self, caller: Caller, topic: str) -> None:
         """Raise AuthorizationError, or ControllerUnavailableError if this node's ACLs may be stale."""
