@@ -117,6 +117,11 @@ class PartitionWorker:
         return self.dispatcher is not None
 
     @property
+    def has_start_position(self) -> bool:
+        """Whether the group has committed where it starts, so that it gets every record from now on."""
+        return self._claims > 0
+
+    @property
     def room(self) -> int:
         """How many more records the worker accepts."""
         return self.dispatcher.room if self.dispatcher is not None else 0

@@ -92,6 +92,11 @@ class AssignedPartitions:
         return not any(worker.busy or worker.position() for worker in self.workers)
 
     @property
+    def have_start_positions(self) -> bool:
+        """Return whether the group gets every record that is published to these partitions from now on."""
+        return all(worker.has_start_position for worker in self.workers)
+
+    @property
     def claimed(self) -> int:
         """Return the number of partitions that their workers have claimed."""
         return sum(worker.is_ready for worker in self.workers)

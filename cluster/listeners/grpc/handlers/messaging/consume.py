@@ -339,7 +339,8 @@ class _ConsumeSession:
             acked, lost = consumer.commits.take_outcomes()
             response.acked.extend(acked)
             response.ack_lost.extend(lost)
-        if self._sends_assignments and self._sent_assignments != consumer.partitions.changes:
+        has_new_assignment = self._sends_assignments and self._sent_assignments != consumer.partitions.changes
+        if has_new_assignment and consumer.partitions.have_start_positions:
             self._sent_assignments = consumer.partitions.changes
             for topic, partition in consumer.partitions.names:
                 response.assigned.add(topic=topic, partition=partition)
