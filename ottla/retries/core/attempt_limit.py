@@ -1,6 +1,6 @@
 """Decides which failures count towards a record's attempts, and when the record is given up."""
 
-from ottla.retries.core.attempts import NOT_YET, OUTAGE, STORE_OUTAGE
+from ottla.retries.core.attempts import ABANDONED, NOT_YET, OUTAGE, STORE_OUTAGE, Attempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.key_queue import PendingRecord
 from ottla.retries.core.policy import Failure, Retry
@@ -66,6 +66,10 @@ class AttemptLimit:
         if is_its_fault and (undecodable or tries.counted >= retry.attempts):
             return True
         return tries.calls >= retry.attempts and 0 < retry.outage_timeout_ms <= now_ms - tries.failed_ms
+
+    def must_be_alone(self, tries: Attempts) -> bool:
+        """Return whether a record's next call has to show if it is the one that ends its consumers."""
+        return tries.how == ABANDONED and tries.calls + 1 >= self._retry.attempts
 
     def pause_ms(self, item: PendingRecord, failure: Failure) -> int:
         """Return the delay before the next call of a record that has failed."""

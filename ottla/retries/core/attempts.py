@@ -58,6 +58,10 @@ class Attempts(NamedTuple):
         failed_ms = now_ms if self.failed_ms < 0 else self.failed_ms
         return self._replace(calls=self.calls + 1, how="", failed_ms=failed_ms, crashes=0, reason=reason)
 
+    def abandoned(self, *, alone: bool) -> "Attempts":
+        """Return the attempts after a consumer has ended with the record. That counts only if it had no other one."""
+        return self._replace(calls=self.calls + 1, how=ABANDONED, excused=self.excused + (not alone))
+
     def inherited(self) -> "Attempts":
         """Return the attempts as the next owner of the partition counts them.
 

@@ -18,7 +18,7 @@ from ottla.retries.core.actions import (
     StoreForRetry,
 )
 from ottla.retries.core.attempt_limit import AttemptLimit, is_proven
-from ottla.retries.core.attempts import ABANDONED, CRASHES_TOGETHER, Attempts
+from ottla.retries.core.attempts import CRASHES_TOGETHER, Attempts
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.held_records import HeldRecords
@@ -142,7 +142,7 @@ class RetryEngine:
         if self._limits.together:
             self._scheduler.first(item.queue)
         tries = item.tries
-        alone = tries.how == ABANDONED and tries.counted + 1 >= self._retry.attempts
+        alone = self._attempt_limit.must_be_alone(tries)
         # This is what HandlerCall(...) does, in a third of the time.
         return tuple.__new__(HandlerCall, (item.offset, tries.calls + 1, item.place, alone))
 
@@ -351,17 +351,16 @@ class RetryEngine:
     def abandoned(self, offset: int, now_ms: int, *, alone: bool) -> bool:
         """Note that a consumer ended without a result for the record. Returns whether the record is given up.
 
-        This counts as an attempt. But any record in flight may be the reason why the consumer ended, so a record is
-        given up for this only if it was the only one, which `alone` says; it gets its last attempt alone.
+        `alone` says that the consumer had no other record. Otherwise it may never have looked at this one, so the call
+        uses up no attempt. But such calls lead to a call alone, and the record is given up if that is abandoned, too.
         """
         item = self._end_unsuccessful(offset)
-        tries = item.tries = item.tries._replace(calls=item.tries.calls + 1, how=ABANDONED)
-        if tries.counted >= self._retry.attempts:
-            if alone:
-                self._moves.give_up(item)
-                return True
-            tries = item.tries = tries._replace(excused=tries.excused + 1)
-        if tries.counted + 1 == self._retry.attempts:
+        was_suspected = self._attempt_limit.must_be_alone(item.tries)
+        tries = item.tries = item.tries.abandoned(alone=alone)
+        if alone and (was_suspected or tries.counted >= self._retry.attempts):
+            self._moves.give_up(item)
+            return True
+        if self._attempt_limit.must_be_alone(tries):
             # Other records go first, since this one may end the next consumer, too.
             item.tries = tries._replace(due_ms=now_ms + self._retry.backoff.after(tries.calls))
         self._writes.note_attempts(item)
