@@ -330,6 +330,11 @@ class Dispatcher:
         return self._engine.is_finished(offset)
 
     @property
+    def by_key(self) -> bool:
+        """Whether each record waits for the previous one with its key."""
+        return self._settings.by_key
+
+    @property
     def unacknowledged(self) -> int:
         """The number of records whose handlers have returned without settling them."""
         return self._engine.unacknowledged

@@ -212,7 +212,9 @@ class InFlightRecords:
         delivery = self._in_flight.get(ack_id)
         if delivery is None:
             return False
-        failure = Failure(reject, after_ms, expires_ms=expires_at_ms(delivery.record.headers))
+        expires_ms = expires_at_ms(delivery.record.headers)
+        # The next delivery may come from another consumer: that of Pull ends whenever its group is idle.
+        failure = Failure(reject, after_ms, kept=self.dispatcher.by_key, expires_ms=expires_ms)
         self.dispatcher.failed(delivery.record.offset, REJECTED if reject else NACKED, failure)
         self._end_delivery(delivery)
         return True

@@ -435,7 +435,7 @@ class RetryEngine:
         return self._records.in_retry_log()
 
     def counted(self) -> Iterator[RetryLogRecord]:
-        """Return attempts at records that are not in the retry log and whose consumer abandoned them."""
+        """Return the attempts at records that are not in the retry log."""
         return self._records.counted()
 
     def closed(self) -> Sequence[tuple[bytes, int]]:
@@ -467,8 +467,9 @@ class RetryEngine:
         return self._records[offset].tries
 
     def key_of(self, offset: int) -> bytes | int:
-        """Return the key of an unfinished record, or its offset if it has none."""
-        return self._records[offset].queue.name
+        """Return the key of a record, or its offset if it has none or was finished before its action is written."""
+        item = self._records.get(offset)
+        return offset if item is None else item.queue.name
 
     @property
     def waiting(self) -> int:

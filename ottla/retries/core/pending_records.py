@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 
-from ottla.retries.core.attempts import ABANDONED
 from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, KeyQueue, PendingRecord
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RetryingRecord
@@ -95,10 +94,10 @@ class PendingRecords:
                 yield RetryingRecord(item.queue.key, mark, item.place)
 
     def counted(self) -> Iterator[RetryLogRecord]:
-        """Return the attempts at records that are not in the retry log, if their consumer or process has ended."""
+        """Return the attempts at records that are not in the retry log."""
         for offset, item in sorted(self._items.items()):
             tries = item.stored or item.tries
-            if item.stage is HERE and (tries.crashes or tries.how == ABANDONED):
+            if item.stage is HERE and tries.calls:
                 yield attempt_mark(RetryRecordType.ATTEMPT, offset, item.dead_letter, tries)
 
     def closed(self) -> Sequence[tuple[bytes, int]]:
