@@ -335,6 +335,11 @@ class Dispatcher:
         return self._settings.by_key
 
     @property
+    def running(self) -> int:
+        """The number of records that have a slot, including those whose attempt is still being written."""
+        return self._engine.running
+
+    @property
     def unacknowledged(self) -> int:
         """The number of records whose handlers have returned without settling them."""
         return self._engine.unacknowledged

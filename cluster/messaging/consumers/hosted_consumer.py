@@ -135,9 +135,17 @@ class HostedConsumer:
 
     def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
         """Return the next records, or none after a drain or leave and while the partitions may have been reassigned."""
-        if not (self.state.phase in ("open", "read-only") and self._node.lease.holds and self._member.is_certain):
-            return []
-        return self.records.take_records(max_bytes, max_records)
+        return self.records.take_records(max_bytes, max_records) if self._may_deliver else []
+
+    @property
+    def _may_deliver(self) -> bool:
+        return self.state.phase in ("open", "read-only") and self._node.lease.holds and self._member.is_certain
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Return whether the consumer has read all its partitions, and has found no further record to deliver."""
+        partitions = self.partitions
+        return self._may_deliver and partitions.claimed == len(partitions.workers) and self.records.are_exhausted
 
     @property
     def is_settled(self) -> bool:

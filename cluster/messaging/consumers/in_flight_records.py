@@ -117,6 +117,12 @@ class InFlightRecords:
         """Return the number of records in flight."""
         return len(self._in_flight)
 
+    @property
+    def is_exhausted(self) -> bool:
+        """Return whether `deliver` has found nothing, and no record is on its way from the log or the retry log."""
+        has_read_all = self._reader.is_at_end or not self._has_room
+        return self._closed or (self._found_nothing and has_read_all and self.dispatcher.running == self.busy)
+
     def wake(self) -> None:
         """Check for records to deliver, and whether `drain` may end."""
         if not self._in_flight:
@@ -297,12 +303,16 @@ class InFlightRecords:
         undelivered = len(self.dispatcher.buffered.by_offset) - len(self._in_flight)
         return undelivered >= READ_AHEAD_RECORDS and not self._found_nothing
 
+    @property
+    def _has_room(self) -> bool:
+        return bool(self.dispatcher.room) and self._memory.admits(self._queue, self.dispatcher.buffered.size)
+
     async def _feed(self) -> None:
         while True:
             while self._has_read_ahead:
                 self._changed.clear()
                 await self._changed.wait()
-            while not self.dispatcher.room or not self._memory.admits(self._queue, self.dispatcher.buffered.size):
+            while not self._has_room:
                 if self.dispatcher.report_hot_key():
                     self._queue.counters.hot_keys += 1
                 self._changed.clear()

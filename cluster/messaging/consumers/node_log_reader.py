@@ -41,6 +41,13 @@ class NodeLogReader:
         self.position = start or 0
         """All records before this offset were returned."""
         self._unpacker = BatchUnpacker(b"", 0, "")
+        self._end: int | None = None
+        """The last stable offset at the latest read; -1 if the leader has not reported it."""
+
+    @property
+    def is_at_end(self) -> bool:
+        """Whether all records were returned that the partition had at the latest read."""
+        return self._end is not None and self.position >= self._end
 
     async def read(self) -> Sequence[Record]:
         """Return the next records, as soon as there are any. Raises OttlaError when the topic was deleted."""
@@ -49,7 +56,7 @@ class NodeLogReader:
                 return records
 
     async def advance(self) -> Sequence[Record]:
-        """Like `read`, but also return, without records, when `position` has passed markers or aborted records."""
+        """Like `read`, but also return without records if only `position` or `is_at_end` has changed."""
         while True:
             if records := await self._unpacker.next():
                 self.position = records[-1].offset + 1
@@ -62,7 +69,9 @@ class NodeLogReader:
                 return ()
             if self._lost is not None:
                 await self._lost.until_readable(self._topic, self._partition, self._next)
-            read = ReadBatches(self._topic, self._partition, self._next, READ_BYTES, WAIT_MS)
+            # The first read does not wait, so that it also finds the end of a partition without new records.
+            wait_ms = 0 if self._end is None else WAIT_MS
+            read = ReadBatches(self._topic, self._partition, self._next, READ_BYTES, wait_ms)
             try:
                 fetched = await BatchRead(self._node, read).fetch_batches()
             except OttlaError as error:
@@ -71,10 +80,13 @@ class NodeLogReader:
                 # The next records were deleted, by retention or on request.
                 await self._skip_deleted(self._next)
                 continue
+            was_at_end, self._end = self.is_at_end, fetched.last_stable_offset
             if len(fetched.batches):
                 where = f"{self._topic}-{self._partition}"
                 self._unpacker = BatchUnpacker(fetched.batches, self._next, where)
                 self._next = fetched.next_offset
+            elif self.is_at_end and not was_at_end:
+                return ()
             del fetched
 
     def rewind(self, offset: int) -> None:

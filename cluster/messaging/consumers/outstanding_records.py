@@ -131,6 +131,13 @@ class OutstandingRecords:
         return []
 
     @property
+    def are_exhausted(self) -> bool:
+        """Return whether nothing can be delivered until a record is published, settled or due."""
+        if self._limit.is_spent or self._must_wait_for_last() or self._held_record() is not None:
+            return True
+        return all(partition.is_exhausted for partition in self._partitions.values())
+
+    @property
     def count(self) -> int:
         """Return the number of unsettled records, including the one that waits for the next response."""
         return sum(partition.busy for partition in self._partitions.values())

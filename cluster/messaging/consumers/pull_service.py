@@ -20,7 +20,7 @@ from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
-from ottla.cluster.messaging.consumers.pulled_group import IDLE_S, PulledGroup
+from ottla.cluster.messaging.consumers.pulled_group import IDLE_S, NotReadYetError, PulledGroup
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
@@ -37,6 +37,8 @@ log = get_logger("consumers")
 
 ATTEMPT_S = 5.0
 """How long one attempt waits for records. If the coordinator does not answer, another one may have replaced it."""
+RETRY_S = 5.0
+"""Even a pull with a shorter wait is retried for this long: an idle group must first claim and read its partitions."""
 REPLY_MARGIN_S = 2.0
 LEASED_RECORDS_MAX = 100_000
 LEASED_BYTES_MAX = 256 << 20
@@ -137,8 +139,10 @@ class PullService:
         """Return a new pull_id."""
         return self._registry.new_id()
 
-    async def pull_records(self, request: Receive, max_wait_s: float) -> PullReply:
+    async def pull_records(self, request: Receive, timeout_s: float) -> PullReply:
         """Return the next records. If the client disconnects and this is cancelled, other clients get them at once.
+
+        `timeout_s` limits both the request's wait and the retries.
 
         Raises NotServingError when this node is about to stop. The client can continue at another node.
         """
@@ -146,7 +150,7 @@ class PullService:
         try:
             async with asyncio.timeout(None) as limit:
                 self._timeouts.add(limit)
-                return await self._receive(request, max_wait_s)
+                return await self._receive(request, timeout_s)
         except (asyncio.CancelledError, PeerGoneError, TimeoutError) as error:
             self.return_unprocessed(ReturnRecords(request.caller, request.group, request.pull_id))
             if isinstance(error, TimeoutError):
@@ -171,21 +175,25 @@ class PullService:
         except OttlaError as error:
             log.info("records were not returned", group=request.group, reason=str(error))
 
-    async def _receive(self, request: Receive, max_wait_s: float) -> PullReply:
-        """Return the coordinator's next records, or an empty reply after `max_wait_s`."""
-        loop = asyncio.get_running_loop()
-        left_s, deadline_s = max_wait_s, loop.time() + max_wait_s
-        reply = PullReply()
-        while left_s > 0 and not reply.records:
+    async def _receive(self, request: Receive, timeout_s: float) -> PullReply:
+        """Return the coordinator's next records, or an empty reply if it has found none during the request's wait."""
+        now_s = asyncio.get_running_loop().time
+        deadline_s = now_s() + timeout_s
+        wait_ends_s = min(now_s() + request.wait_ms / 1000, deadline_s)
+        poll = partial(self._poll_once, request, wait_ends_s)
+        while True:
             try:
-                reply = await retry_with_backoff(partial(self._poll_once, request), left_s, ATTEMPT_S)
+                reply = await retry_with_backoff(poll, min(max(wait_ends_s - now_s(), RETRY_S), timeout_s), ATTEMPT_S)
             except RetryTimeoutError as error:
-                raise PeerGoneError(f"{self._location.describe(request)} was not reached {error}") from None
-            left_s = deadline_s - loop.time()
-        return reply
+                raise PeerGoneError(f"{self._location.describe(request)} has not served the pull {error}") from None
+            replied_s = now_s()
+            if reply.records or replied_s >= wait_ends_s:
+                return reply
+            timeout_s = deadline_s - replied_s
 
-    async def _poll_once(self, request: Receive, wait_s: float) -> PullReply:
-        # Rounded up: a wait of 0 ms would repeat the request without a pause until the deadline.
+    async def _poll_once(self, request: Receive, wait_ends_s: float, attempt_s: float) -> PullReply:
+        wait_s = min(max(wait_ends_s - asyncio.get_running_loop().time(), 0.001), attempt_s)
+        # Rounded up: a shorter wait would repeat the request without a pause until the wait ends.
         attempt = msgspec.structs.replace(request, wait_ms=math.ceil(1000 * wait_s))
         return await self._nodes.call_target_once(attempt, wait_s + REPLY_MARGIN_S)
 
@@ -249,7 +257,7 @@ class PullService:
                 async with asyncio.timeout_at(ends_s):
                     await before.closed.wait()
             if not before.closed.is_set():
-                return []
+                raise NotReadYetError(request.group)
         group = self._group(request)
         records = await group.pull(
             request.pull_id, request.max_records, request.max_bytes, ends_s - loop.time(), request.deadline_ms / 1000

@@ -35,6 +35,16 @@ class TooManyPullsError(OttlaError):
     retry_after_ms = 1000
 
 
+class NotReadYetError(OttlaError):
+    """It is not known yet whether the group has records."""
+
+    code = ErrorCode.BROKER_NOT_AVAILABLE
+    retriable = True
+
+    def __init__(self, group: str) -> None:
+        super().__init__(f"not all partitions of group {group} could be read yet: try again")
+
+
 class PulledGroup:
     """Leases a consumer's records to clients, and redelivers those that are not acknowledged before their deadline."""
 
@@ -69,7 +79,8 @@ class PulledGroup:
         continue. A repeated `pull_id` means that the previous response was lost, so its records are delivered again.
 
         Raises TooManyPullsError, RecordExceedsResponseError when nothing else is left after `wait_s`, and the error
-        that prevents the group or one of its partitions from being read.
+        that prevents the group or one of its partitions from being read. Raises NotReadYetError instead of returning
+        no records if there may be some.
         """
         self.return_unprocessed(pull_id)
         if self._waiting >= WAITING_MAX:
@@ -87,14 +98,11 @@ class PulledGroup:
                     if self._consumer.state.error is not None:
                         raise self._consumer.state.error
                     if self.is_over:
-                        return []
+                        raise NotReadYetError(self.options.subscription.group)
                     self._may_have_records.clear()
                     await self._may_have_records.wait()
         except TimeoutError:
-            for record in self._too_large.values():
-                raise record_exceeds_response(record, record.size) from None
-            if (refusal := self._consumer.partitions.refusal()) is not None:
-                raise refusal from None
+            self._require_exhausted()
             return []
         finally:
             self._waiting -= 1
@@ -108,6 +116,15 @@ class PulledGroup:
         if len(self._recent_responses) > RECENT_RESPONSES_MAX:
             self._recent_responses.popitem(last=False)
         return records
+
+    def _require_exhausted(self) -> None:
+        """Raise the reason why a pull has got no records, unless there are none."""
+        for record in self._too_large.values():
+            raise record_exceeds_response(record, record.size) from None
+        if (refusal := self._consumer.partitions.refusal()) is not None:
+            raise refusal from None
+        if not self._consumer.is_exhausted:
+            raise NotReadYetError(self.options.subscription.group) from None
 
     def _next(self, max_bytes: int, max_records: int) -> Sequence[DeliveredRecord]:
         consumer = self._consumer

@@ -477,6 +477,11 @@ class RetryEngine:
         return len(self._records) + len(self._first)
 
     @property
+    def running(self) -> int:
+        """The number of records that have a slot, including those whose attempt is still being written."""
+        return self._calls.running
+
+    @property
     def unacknowledged(self) -> int:
         """The number of records whose handlers have returned without settling them."""
         return self._scheduler.unacknowledged

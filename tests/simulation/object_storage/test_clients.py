@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 from ottla import Admin, Consumer
 from ottla.cli.backup.output import exact_time, follow_restore
 from ottla.cli.records import milliseconds
-from ottla.client.errors import BrokerError
+from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.records import TopicPartition
 from ottla.cluster.console.events.record_texts import HIDDEN, RecordTexts
@@ -108,8 +108,10 @@ async def test_pull_continues_after_a_long_outage() -> None:
             return [int(record.record.value) for record in reply.records]
 
         cluster.stores.is_down = True
-        values = await pull() + await pull()
-        assert values == []
+        for _ in range(2):
+            with pytest.raises(NoBrokerError, match="not all partitions of group g could be read"):
+                await pull()
+        values: list[int] = []
         cluster.stores.is_down = False
         async with asyncio.timeout(LIMIT_S):
             while len(values) < 40:

@@ -48,7 +48,7 @@ async def read_with_app(clients: Clients, values: Values) -> None:
 
 async def read_with_pull(clients: Clients, values: Values) -> None:
     view = ClusterView(clients.addresses)
-    pull = messaging_pb2.PullRequest(group="copiers", topics=[SOURCE.topic], max_wait_ms=500)
+    pull = messaging_pb2.PullRequest(group="copiers", topics=[SOURCE.topic], max_wait_ms=50_000)
     acknowledge = messaging_pb2.AcknowledgeRequest(group="copiers")
     while True:
         if pulled := (await view.ask_messaging(lambda stub, _: stub.Pull(pull))).records:

@@ -1,5 +1,6 @@
 """Pull and Acknowledge: unary calls for clients that do not join the group."""
 
+import math
 from itertools import accumulate
 
 from ottla.cluster.counters import TrafficCounters
@@ -79,7 +80,7 @@ class GrpcPull:
             checked_priorities(request.priorities, request.topics),
             request.dead_letter_expired,
         )
-        pulled = await self._pulls.pull_records(receive, _max_wait_s(wait_ms / 1000, time_left_s))
+        pulled = await self._pulls.pull_records(receive, _max_wait_s(math.inf, time_left_s))
         response = pb.PullResponse()
         for record in pulled.records:
             put(response.records.add(), record, text=request.text)
