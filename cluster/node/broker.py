@@ -28,6 +28,7 @@ from ottla.cluster.failover.recently_fenced import RecentlyFenced
 from ottla.cluster.failover.stop_permission import StopPermission
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.settings_source import GroupSettingsSource
+from ottla.cluster.listeners.grpc.handlers.groups.admin import GrpcGroupAdmin
 from ottla.cluster.membership import directory_id
 from ottla.cluster.membership.cluster_joiner import ClusterJoiner, Identity
 from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
@@ -120,6 +121,10 @@ class Broker:
 
         self.transactions = TransactionServices(self)
         self.shares = ShareServices(self)
+        # Other nodes forward calls to it, even if this one has no gRPC listener.
+        self.group_admin = GrpcGroupAdmin(
+            self.groups, self.shares.groups, self.group_location.topic, self.advertised_metadata, self.rpc
+        )
         self._make_object_storage()
         self.messaging = MessagingServices(self, self.transactions)
         self._make_reporting()

@@ -383,6 +383,7 @@ def grpc_services(
         broker.group_location,
         broker.transactions.service,
         broker.advertised_metadata,
+        broker.group_admin,
     )
     messaging = GrpcMessaging(
         GrpcPublish(broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease),

@@ -7,25 +7,18 @@ from typing import Any, Protocol
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.groups.errors import GroupIdNotFoundError
-from ottla.cluster.groups.kind import CLASSIC, GroupView
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.groups.views import ConsumerGroupView
 from ottla.cluster.listeners.grpc.calls import Call, Stream
 from ottla.cluster.listeners.grpc.errors import of_code, to_proto
+from ottla.cluster.listeners.grpc.handlers.groups.admin import GrpcGroupAdmin
 from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
-    described_consumer,
     heartbeat_request,
     heartbeat_response,
     own_times,
 )
-from ottla.cluster.listeners.grpc.handlers.groups.share_groups import (
-    delete_start_offsets,
-    described_share_group,
-    fetch_start_offsets,
-    reset_start_offsets,
-)
+from ottla.cluster.listeners.grpc.handlers.groups.share_groups import fetch_start_offsets, reset_start_offsets
 from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
@@ -44,8 +37,6 @@ from ottla.wire.messages.offset_commit import (
 )
 
 DEFAULT_CLIENT_ID = "ottla"
-KEPT_TOPICS_S = 5.0
-"""How long DeleteGroups waits for the deletion of retry logs, which continues afterwards."""
 
 
 class _Static(Protocol):
@@ -65,6 +56,7 @@ class GrpcGroups:
         location: CoordinatorLocator,
         transactions: TransactionService,
         metadata: AdvertisedMetadata,
+        admin: GrpcGroupAdmin,
     ) -> None:
         self._listener = listener
         self._groups = groups
@@ -72,6 +64,7 @@ class GrpcGroups:
         self._location = location
         self._transactions = transactions
         self._metadata = metadata
+        self._admin = admin
 
     async def FindCoordinator(self, request: pb.FindCoordinatorRequest, call: Call) -> pb.FindCoordinatorResponse:
         """Return the node id and address of the coordinator of each group and transactional id."""
@@ -209,15 +202,8 @@ class GrpcGroups:
 
     async def DeleteOffsets(self, request: pb.DeleteOffsetsRequest, call: Call) -> pb.DeleteOffsetsResponse:
         """Delete committed offsets and return the outcome for each partition."""
-        caller, partitions = call.caller, await map_in_pieces(request.partitions, _partition)
-        try:
-            if self._shares.is_share_group(request.group_id):
-                outcome = await delete_start_offsets(self._shares, caller, request.group_id, partitions)
-            else:
-                outcome = await self._groups.delete_offsets(caller, request.group_id, partitions)
-        except OttlaError as error:
-            return pb.DeleteOffsetsResponse(error=to_proto(error))
-        return pb.DeleteOffsetsResponse(offsets=await map_in_pieces(outcome.items(), _deleted))
+        partitions = await map_in_pieces(request.partitions, _partition)
+        return await self._admin.delete_offsets(call, request.group_id, partitions)
 
     async def ListGroups(self, request: pb.ListGroupsRequest, _call: Call) -> pb.ListGroupsResponse:
         """List the groups that this node coordinates, filtered by state and type."""
@@ -239,48 +225,11 @@ class GrpcGroups:
 
     async def DescribeGroups(self, request: pb.DescribeGroupsRequest, call: Call) -> pb.DescribeGroupsResponse:
         """Describe groups with their members and assignments."""
-        response = pb.DescribeGroupsResponse()
-        yield_budget = YieldBudget()
-        for group_id in request.group_ids:
-            await yield_budget.pause()
-            try:
-                response.groups.append(await self._describe(call.caller, group_id))
-            except OttlaError as error:
-                response.groups.add(group_id=group_id, error=to_proto(error))
-        return response
-
-    async def _describe(self, caller: Caller, group_id: str) -> pb.DescribedGroup:
-        if self._shares.is_share_group(group_id):
-            return await described_share_group(
-                group_id, await self._shares.describe(caller, group_id), self._metadata.image
-            )
-        group = self._groups.describe(caller, group_id)
-        return (
-            described_consumer(group, self._metadata.image)
-            if isinstance(group, ConsumerGroupView)
-            else _described(group)
-        )
+        return await self._admin.describe_groups(call, list(request.group_ids))
 
     async def DeleteGroups(self, request: pb.DeleteGroupsRequest, call: Call) -> pb.DeleteGroupsResponse:
         """Delete groups together with their offsets, and name their topics that stay."""
-        loop, time_left_s = asyncio.get_running_loop(), call.time_remaining()
-        deadline_s = loop.time() + (KEPT_TOPICS_S if time_left_s is None else min(KEPT_TOPICS_S, time_left_s / 2))
-        response = pb.DeleteGroupsResponse()
-        yield_budget = YieldBudget()
-        for group_id in dict.fromkeys(request.group_ids):
-            await yield_budget.pause()
-            error = None
-            try:
-                await self._groups.delete(call.caller, group_id)
-            except OttlaError as refusal:
-                error = to_proto(refusal)
-            response.groups.add(group_id=group_id, error=error)
-        for group in response.groups:
-            if not group.HasField("error"):
-                await yield_budget.pause()
-                kept = await self._groups.kept_topics(call.caller, group.group_id, deadline_s - loop.time())
-                group.kept_topics.extend(pb.KeptTopic(name=name, reason=reason) for name, reason in kept.items())
-        return response
+        return await self._admin.delete_groups(call, list(dict.fromkeys(request.group_ids)))
 
 
 def _instance(message: _Static) -> str | None:
@@ -321,13 +270,6 @@ def _partition(message: common_pb2.TopicPartition) -> OffsetPartition:
     return OffsetPartition(message.topic, message.partition)
 
 
-def _deleted(outcome: tuple[OffsetPartition, OttlaError | None]) -> pb.OffsetDeleted:
-    partition, refusal = outcome
-    return pb.OffsetDeleted(
-        topic=partition.topic, partition=partition.partition, error=None if refusal is None else to_proto(refusal)
-    )
-
-
 def _committed(entry: tuple[OffsetPartition, CommittedOffset]) -> pb.CommittedOffset:
     partition, position = entry
     return pb.CommittedOffset(
@@ -337,27 +279,4 @@ def _committed(entry: tuple[OffsetPartition, CommittedOffset]) -> pb.CommittedOf
         leader_epoch=position.leader_epoch,
         metadata=position.metadata,
         commit_timestamp_ms=position.committed_wall_ms,
-    )
-
-
-def _described(group: GroupView) -> pb.DescribedGroup:
-    return pb.DescribedGroup(
-        group_id=group.group_id,
-        state=group.state,
-        type=group.group_type,
-        protocol_type=group.protocol_type,
-        protocol_name=group.protocol,
-        state_since_ms=group.since_wall_ms,
-        members=[
-            pb.DescribedMember(
-                member_id=member.member_id,
-                group_instance_id=member.instance_id,
-                client_id=member.client_id,
-                host=member.host,
-                metadata=member.metadata,
-                assignment=member.assignment,
-                type=CLASSIC,
-            )
-            for member in group.members
-        ],
     )
