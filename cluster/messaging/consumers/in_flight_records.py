@@ -50,6 +50,12 @@ class InFlightLimit:
     def __init__(self, records: int, size: int) -> None:
         self.free_records = records
         self.free_bytes = size
+        self._few_records, self._few_bytes = records // 10, size // 10
+
+    @property
+    def is_nearly_spent(self) -> bool:
+        """Return whether less than a tenth of the limit is free."""
+        return self.free_records < self._few_records or self.free_bytes < self._few_bytes
 
     @property
     def is_spent(self) -> bool:

@@ -131,6 +131,11 @@ class OutstandingRecords:
         return []
 
     @property
+    def is_client_busy(self) -> bool:
+        """Return whether the client has nearly all the records that it may have, and has not settled the latest."""
+        return self._limit.is_nearly_spent and self._last is not None and self.is_in_flight(self._last)
+
+    @property
     def are_exhausted(self) -> bool:
         """Return whether nothing can be delivered until a record is published, settled or due."""
         if self._limit.is_spent or self._must_wait_for_last() or self._held_record() is not None:

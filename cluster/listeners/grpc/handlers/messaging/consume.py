@@ -1,6 +1,7 @@
 """Consume: each stream is a member of a consumer group. When it ends, other members get its unacknowledged records."""
 
 import asyncio
+from contextlib import suppress
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
@@ -46,6 +47,10 @@ the next one.
 MAX_BYTES_PER_RESPONSE = 512 << 10
 """Maximum size of a response: a client that does not read keeps one in the node's memory. A longer record is sent
 alone.
+"""
+REFILL_PAUSE_S = 0.02
+"""The longest pause between two responses with records to a busy client. Without it, each single acknowledgement would
+cause a response with one record. It is limited because the client may keep its other records for a long time.
 """
 KEEPALIVE_MS_MIN, KEEPALIVE_MS_MAX = 1000, 10_000
 """The limits of `keepalive_ms`. The longest is the default: proxies end calls that are idle for a minute."""
@@ -182,6 +187,7 @@ class _ConsumeSession:
         self._keepalive_s = KEEPALIVE_FRACTION * (subscription.keepalive_ms or KEEPALIVE_MS_MAX) / 1000
         self._keepalive = keepalive_timers.add(self, self._sent_s, self._keepalive_s)
         self._keepalive_due = False
+        self._needs_records = asyncio.Event()
         self._sent_assignments = 0
         self._sent_leaving = False
         self._max_deliveries = subscription.max_deliveries
@@ -202,6 +208,8 @@ class _ConsumeSession:
                 consumer.changed.set()
                 return
             self.processing.note_request(has_records=consumer.records.has_sent_records)
+            if not consumer.records.is_client_busy:
+                self._needs_records.set()
         # The client can no longer acknowledge anything.
         await self._wait_to_leave()
         if has_requests:
@@ -251,6 +259,8 @@ class _ConsumeSession:
                     await self._stream.write(response or pb.ConsumeResponse())
                     self.processing.note_written()
                 self._sent_s, self._keepalive_due = self._now_s(), False
+                if response is not None and response.records and consumer.records.is_client_busy:
+                    await self._collect_acknowledgements()
             elif state.ends_when_settled and consumer.is_settled:
                 return None if state.phase == "draining" else state.deferred_error
             elif (refusal := consumer.partitions.refusal()) is not None and consumer.is_settled:
@@ -276,6 +286,13 @@ class _ConsumeSession:
         self._sent_leaving = True
         consumer.state.fail(error)
         consumer.abandon()
+
+    async def _collect_acknowledgements(self) -> None:
+        """Pause while the client is busy, so that the next response has room for many records."""
+        self._needs_records.clear()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(REFILL_PAUSE_S):
+                await self._needs_records.wait()
 
     async def _wait_for_changes(self) -> None:
         try:
