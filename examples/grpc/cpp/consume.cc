@@ -27,13 +27,13 @@ grpc::Status Consume(Nodes::Client& client, const std::string& topic) {
   auto stream = WithWatchdog(context, [&] { return client.Consume(&context); });
   stream->Write(first);  // If Write fails, the stream has ended, and Finish returns the reason.
   for (ConsumeResponse response; WithWatchdog(context, [&] { return stream->Read(&response); });) {
+    ConsumeRequest ack;
     for (const auto& received : response.records()) {
       const auto& record = received.record();
       std::cout << received.partition() << " " << record.offset() << " " << record.value_text() << std::endl;
-      ConsumeRequest ack;
       ack.add_ack(received.ack_id());
-      stream->Write(ack);
     }
+    if (ack.ack_size() > 0) stream->Write(ack);
   }
   return stream->Finish();
 }

@@ -11,10 +11,10 @@ async function consume(client, topic) {
   try {
     for await (const { records } of stream) {
       clearTimeout(watchdog); // processing may take any time
-      for (const { partition, record, ackId } of records) {
+      for (const { partition, record } of records) {
         console.log(`${partition} ${record.offset} ${record.valueText}`);
-        stream.write({ ack: [ackId] });
       }
+      if (records.length > 0) stream.write({ ack: records.map(({ ackId }) => ackId) });
       watchdog = startWatchdog();
     }
   } finally {

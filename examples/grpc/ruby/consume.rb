@@ -20,8 +20,8 @@ def consume(client, topic)
     watchdog.kill # processing may take any time
     response.records.each do |received|
       puts "#{received.partition} #{received.record.offset} #{received.record.value_text}"
-      requests << Ottla::V1::ConsumeRequest.new(ack: [received.ack_id])
     end
+    requests << Ottla::V1::ConsumeRequest.new(ack: response.records.map(&:ack_id)) unless response.records.empty?
     watchdog = start_watchdog(stream)
   end
 ensure

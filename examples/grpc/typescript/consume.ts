@@ -13,10 +13,10 @@ async function consume(client: MessagingClient, topic: string): Promise<void> {
   try {
     for await (const { records } of client.consume(requests, { signal: stream.signal })) {
       clearTimeout(watchdog); // processing may take any time
-      for (const { partition, record, ackId } of records) {
+      for (const { partition, record } of records) {
         console.log(`${partition} ${record?.offset} ${record?.valueText}`);
-        requests.write({ ack: [ackId] });
       }
+      if (records.length > 0) requests.write({ ack: records.map(({ ackId }) => ackId) });
       watchdog = startWatchdog();
     }
   } finally {

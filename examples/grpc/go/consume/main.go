@@ -35,9 +35,13 @@ func consume(ctx context.Context, client pb.MessagingServiceClient, topic string
 			return err
 		}
 		watchdog.Stop() // processing may take any time
+		var ackIDs []string
 		for _, received := range response.Records {
 			fmt.Println(received.Partition, received.Record.Offset, received.Record.ValueText)
-			_ = stream.Send(&pb.ConsumeRequest{Ack: []string{received.AckId}})
+			ackIDs = append(ackIDs, received.AckId)
+		}
+		if len(ackIDs) > 0 {
+			_ = stream.Send(&pb.ConsumeRequest{Ack: ackIDs})
 		}
 		watchdog.Reset(maxSilence)
 	}

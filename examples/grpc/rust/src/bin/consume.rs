@@ -23,10 +23,14 @@ async fn consume(client: &mut Client, topic: &str) -> Result<(), Status> {
     let _ = requests.send(ConsumeRequest { subscribe: Some(subscription), ..Default::default() });
     let mut stream = within(MAX_SILENCE_S, client.consume(UnboundedReceiverStream::new(outgoing))).await?.into_inner();
     while let Some(response) = within(MAX_SILENCE_S, stream.message()).await? {
+        let mut ack = Vec::new();
         for received in response.records {
             let record = received.record.unwrap_or_default();
             println!("{} {} {}", received.partition, record.offset, record.value_text);
-            let _ = requests.send(ConsumeRequest { ack: vec![received.ack_id], ..Default::default() });
+            ack.push(received.ack_id);
+        }
+        if !ack.is_empty() {
+            let _ = requests.send(ConsumeRequest { ack, ..Default::default() });
         }
     }
     Ok(())

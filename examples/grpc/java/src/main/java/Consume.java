@@ -21,10 +21,14 @@ class Consume {
     try {
       stream.write(ConsumeRequest.newBuilder().setSubscribe(subscription).build(), MAX_SILENCE_S, SECONDS);
       for (ConsumeResponse response; (response = stream.read(MAX_SILENCE_S, SECONDS)) != null; ) {
+        var acks = ConsumeRequest.newBuilder();
         for (var received : response.getRecordsList()) {
           var record = received.getRecord();
           System.out.println(received.getPartition() + " " + record.getOffset() + " " + record.getValueText());
-          stream.write(ConsumeRequest.newBuilder().addAck(received.getAckId()).build(), MAX_SILENCE_S, SECONDS);
+          acks.addAck(received.getAckId());
+        }
+        if (acks.getAckCount() > 0) {
+          stream.write(acks.build(), MAX_SILENCE_S, SECONDS);
         }
       }
       return Status.OK.withDescription("the node is shutting down");
