@@ -281,6 +281,26 @@ def test_only_the_record_that_ends_its_consumer_is_given_up() -> None:
     assert [each.offset for each in engine.take() if isinstance(each, SendToDeadLetters)] == [4]
 
 
+def test_cleaning_the_retry_log_keeps_the_attempts_of_a_record_in_memory() -> None:
+    engine = RetryEngine(Retry(attempts=3), RetryLogState(), 0, "")
+    engine.fetched([(0, b"failed", 0), (1, b"running", 0)])
+    begun(engine, 0)
+    engine.failed(0, Failure(after_ms=0, kept=True), 0)
+    assert [(mark.offset, mark.attempts) for mark in engine.counted()] == [(0, 1)]
+
+
+def test_a_record_may_succeed_before_its_failed_attempt_is_written() -> None:
+    engine = RetryEngine(Retry(attempts=3), RetryLogState(), 0, "")
+    engine.fetched([(0, b"key", 0)])
+    begun(engine, 0)
+    engine.failed(0, Failure(after_ms=0, kept=True), 0)
+    (action,) = engine.take()
+    begun(engine, 0)
+    engine.succeeded(0)
+    assert engine.key_of(0) == 0
+    engine.written(action, 0)
+
+
 def test_the_position_passes_deleted_records_that_the_last_commit_lists_as_finished() -> None:
     before = RetryEngine(RETRY, RetryLogState(), 0, "")
     before.fetched([(offset, None, 0) for offset in range(5)])

@@ -105,7 +105,7 @@ def ends_after_s(change: Callable[[Node], None], error: type[Exception]) -> floa
         loop = asyncio.get_running_loop()
         reading = asyncio.ensure_future(NodeLogReader(node, "t", 0, 0).read())
         await asyncio.sleep(60)
-        assert node.replica.reads == 1, "a reader that has read everything does not poll"
+        assert node.replica.reads == 2, "one read finds the end, and the next one waits without polling"
         changed_s = loop.time()
         change(node)
         with pytest.raises(error):
