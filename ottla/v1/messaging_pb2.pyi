@@ -463,9 +463,10 @@ class Subscription(_message.Message):
     instance_id: _builtins.str
     """Kafka's group.instance.id: a member that rejoins with it before its session expires keeps its partitions."""
     max_deliveries: _builtins.int
-    """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. When a stream ends, each
-    record in flight uses up one attempt. The node sends each such record alone for its last attempt; only then can it
-    become a dead letter. An outage of your database also uses up attempts: nack with a delay, or set this to 0.
+    """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. If a stream ends with
+    several records in flight, their `delivery` rises, but they may still be nacked as often as before. When `delivery`
+    reaches this limit, the node sends such a record alone, and it becomes a dead letter if that stream ends, too.
+    An outage of your database also uses up attempts: nack with a delay, or set this to 0.
     """
     text: _builtins.bool
     """Use key_text and value_text instead of bytes."""
@@ -644,7 +645,9 @@ class ConsumeResponse(_message.Message):
 
     @_builtins.property
     def assigned(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.TopicPartition]:
-        """All partitions of this stream, after a change. Only with show_assignments."""
+        """All partitions of this stream, after a change. Only with show_assignments. It is sent when their start positions
+        are fixed, so the group gets every record that is published afterwards. Records may arrive before it.
+        """
 
     def __init__(
         self,
@@ -700,7 +703,10 @@ class PullRequest(_message.Message):
     max_records: _builtins.int
     """0 means 100."""
     max_wait_ms: _builtins.int
-    """How long to wait for the first record. 0: 20,000; at most 50,000. The call's deadline shortens it."""
+    """How long to wait for the first record. 0: 20,000; at most 50,000. The call's deadline shortens it.
+    The response is empty only if the node has read the partitions and found nothing. If it cannot read them within
+    this time, or within 5 s if that is longer, the call ends with UNAVAILABLE.
+    """
     ack_deadline_ms: _builtins.int
     """After this time without an acknowledgement the record is delivered to another consumer. 0: 30,000."""
     text: _builtins.bool
