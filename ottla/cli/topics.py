@@ -10,6 +10,11 @@ from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, human, partition_storage, table, topic_sizes
 
+KEYS_MOVE = (
+    "With more partitions, many keys move to another one. Their old records stay, so consumers may get a key's records "
+    "out of order, and compaction keeps stale values."
+)
+
 app = typer.Typer(no_args_is_help=True, help="Create, show, change and delete topics.")
 
 Config = Annotated[
@@ -199,7 +204,7 @@ def _sizes(stored: PartitionStorage | None) -> tuple[str, str]:
 @app.command()
 def alter(
     topic: Topic,
-    partitions: Annotated[int | None, typer.Option(help="The new number of partitions.")] = None,
+    partitions: Annotated[int | None, typer.Option(help=f"The new number of partitions. {KEYS_MOVE}")] = None,
     config: Config = None,
     delete_config: Annotated[
         list[str] | None,
@@ -229,7 +234,7 @@ def alter(
     common.report(
         json,
         {"topic": topic, "partitions": partitions, "set": configs, "unset": delete_config or []},
-        f"altered {topic}",
+        f"altered {topic}" if partitions is None else f"altered {topic}. {KEYS_MOVE}",
     )
 
 

@@ -106,8 +106,19 @@ def _fill(message: Message, document: object, path: str) -> None:
         try:
             _set(message, field, value, where)
         except (json_format.ParseError, ValueError, TypeError) as error:
-            reason = _shown(str(error))
+            reason = _expected_form(field) or _shown(str(error))
             raise InvalidRequestError(f"{where} cannot be {_shown(value)}: {reason}") from None
+
+
+def _expected_form(field: FieldDescriptor) -> str | None:
+    """Explain the types for which protobuf's own errors do not say what to write."""
+    if field.enum_type is not None:
+        return f"use one of {', '.join(field.enum_type.values_by_name)}"
+    if field.message_type is not None and field.message_type.name == "Timestamp":
+        return "use a time such as 2026-01-31T12:00:00Z; in a URL, write a plus sign as %2B"
+    if field.is_repeated and field.type == field.TYPE_INT32:
+        return "each item must be one integer; in a URL, repeat the parameter"
+    return None
 
 
 def _field(kind: Descriptor, name: str, path: str) -> FieldDescriptor:

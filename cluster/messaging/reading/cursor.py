@@ -53,7 +53,8 @@ def parse_cursor(text: str) -> Cursor:
         return _parse(text)
     except (ValueError, struct.error):
         raise InvalidRequestError(
-            f"{text[:40]!r} ({len(text)} characters) is not a cursor: send the whole `cursor` of a response, unchanged"
+            f"the text of {len(text)} characters that begins with {text[:20]!r} is not a cursor: "
+            f"send the whole `cursor` of a response, unchanged"
         ) from None
 
 

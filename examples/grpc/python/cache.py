@@ -22,12 +22,12 @@ class Cache:
         self.synced_s = time.time()
 
 
-def follow(client: MessagingServiceStub, topic: str, cache: Cache, retention_s: float) -> None:
+def follow(client: MessagingServiceStub, topic: str, cache: Cache, delete_retention_s: float) -> None:
     """Apply the responses of one call. Returns if the cache may have missed a tombstone."""
     began_s = time.time()
     request = pb.ReadRequest(topic=topic, cursor=cache.cursor, keepalive_ms=1000)
     # Only caught_up proves that the cache is not behind, and it comes once in each call.
-    stream = client.Read(request, timeout=retention_s / 2)
+    stream = client.Read(request, timeout=delete_retention_s / 2)
     while True:
         # The node responds every second, so three seconds of silence mean that it hangs.
         watchdog = threading.Timer(3, stream.cancel)
@@ -36,7 +36,7 @@ def follow(client: MessagingServiceStub, topic: str, cache: Cache, retention_s: 
             response = next(stream)
         finally:
             watchdog.cancel()
-        if time.time() - cache.synced_s > retention_s:
+        if time.time() - cache.synced_s > delete_retention_s:
             stream.cancel()
             return
         for item in response.records:
@@ -46,7 +46,8 @@ def follow(client: MessagingServiceStub, topic: str, cache: Cache, retention_s: 
                 cache.values.pop(item.record.key, None)  # a tombstone
         cache.cursor = response.cursor
         if response.caught_up:
-            cache.is_ready, cache.synced_s = True, began_s
+            cache.is_ready = True
+            cache.synced_s = began_s
         if cache.is_ready and (response.records or response.caught_up):
             print(b" ".join(b"%b=%b" % pair for pair in cache.values.items()).decode(errors="replace"), flush=True)
 
@@ -61,4 +62,6 @@ while True:
         if error.code() == grpc.StatusCode.OUT_OF_RANGE:
             print("rebuilding: the cursor is out of range", file=sys.stderr)
             cache = Cache()
+        elif error.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.DATA_LOSS):
+            sys.exit(error.details())
         nodes.fail_over(error)

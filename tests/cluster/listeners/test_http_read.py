@@ -198,3 +198,12 @@ def test_an_invalid_query_is_refused(query: str) -> None:
     with pytest.raises(InvalidRequestError) as raised:
         read_query(pb.ReadRequest, query)
     assert "secret" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("query", "advice"),
+    [("start=latest", "START_POSITION_LATEST"), ("startTime=2027-01-02", "T12:00:00Z"), ("partitions=0,1", "repeat")],
+)
+def test_a_refusal_says_what_to_write(query: str, advice: str) -> None:
+    with pytest.raises(InvalidRequestError, match=advice):
+        read_query(pb.ReadRequest, query)

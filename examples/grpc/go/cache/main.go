@@ -84,10 +84,10 @@ func main() {
 	c := newCache()
 	for {
 		err := c.follow(ctx, cluster.Current(), os.Args[2], retention)
-		if errors.Is(err, errBehind) || status.Code(err) == codes.OutOfRange {
+		if code := status.Code(err); errors.Is(err, errBehind) || code == codes.OutOfRange {
 			log.Print("rebuilding: ", err)
 			c = newCache()
-		} else if !cluster.FailOver(err) {
+		} else if code == codes.ResourceExhausted || code == codes.DataLoss || !cluster.FailOver(err) {
 			log.Fatal(err)
 		}
 	}
