@@ -96,6 +96,20 @@ class PollOp(HistoryEvent, frozen=True, tag="poll"):
     error: str = ""
 
 
+class ReadOp(HistoryEvent, frozen=True, tag="read"):
+    """A Read call has ended. It continued the client's previous call, unless that was out of range."""
+
+    start: Time
+    client: str
+    topic: str
+    records: tuple[Polled, ...]
+    """The client's polls have them, too."""
+    caught_up_after: int = -1
+    """How many records had arrived with `caught_up`, or -1 without it."""
+    out_of_range: str = ""
+    """The reason, if the call ended with OUT_OF_RANGE."""
+
+
 class AssignOp(HistoryEvent, frozen=True, tag="assign"):
     """A group assigned partitions to a member, which continues at the committed offsets."""
 
@@ -365,7 +379,7 @@ _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
     | AppRecordSent | AppResultSeen | AppLogged | HandlerOp | AppFinished | WarningRaised | TopicDescribed
     | TransactionOp | CommittedPollOp | DeleteRecordsOp | TransactionsFinished
-    | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished
+    | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished | ReadOp
 )  # fmt: skip
 
 

@@ -26,7 +26,7 @@ APP_FAULTS = ("kill", "pause", "restart", "isolate")
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 ProducerKind = Literal["grpc", "grpc-plain", "grpc-acks-1", "kafka", "kafka-plain", "kafka-acks-1", "publish"]
-ConsumerKind = Literal["grpc", "kafka", "kafka-follower"]
+ConsumerKind = Literal["grpc", "kafka", "kafka-follower", "read"]
 MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
 ProcessorKind = Literal["grpc", "kafka", "kafka-890", "publish"]
 Ending = Literal["commit", "abort", "timeout", "zombie", "kill", "abandon"]

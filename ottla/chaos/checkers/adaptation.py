@@ -7,7 +7,7 @@ from statistics import median
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.consumers import first_deliveries
 from ottla.chaos.checkers.host import host_delay_s
-from ottla.chaos.history import WITHHELD, ClientStarted, FaultInjected, History, SendOp, TransactionOp
+from ottla.chaos.history import WITHHELD, ClientStarted, FaultInjected, History, ReadOp, SendOp, TransactionOp
 from ottla.chaos.scenario import ADAPTATION_S, BASELINE_S
 
 BASELINE_SENDS = 5
@@ -16,7 +16,7 @@ FACTOR, SLACK_S = 3, 0.5
 DELIVERY_SLACK_S = 2.0
 """How much later than its acknowledgement a consumer may receive a record."""
 GROUP_DELIVERY_SLACK_S = 12.0
-"""The same for a group, which may have to wait for a rebalance."""
+"""The same for a group, which may have to wait for a rebalance, and for a reader, which also calls the sick node."""
 TRANSACTION_S = 3.0
 """How long a transaction that is meant to commit may take."""
 
@@ -24,6 +24,7 @@ TRANSACTION_S = 3.0
 def check_adaptation(history: History) -> Iterator[Anomaly]:
     """Find the slowest acknowledgement, delivery and transaction of each lasting fault, if they are not normal."""
     groups = {client.group for client in history.of_type(ClientStarted)}
+    readers = {call.client for call in history.of_type(ReadOp)}
     deliveries = first_deliveries(history)
     for fault, before, during in _sends_around_faults(history):
         yield from _slow_transactions(history, fault)
@@ -40,7 +41,7 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
             host_explains = _latency_s(slowest) - host_delay_s(history, slowest.start, slowest.time) <= limit_s
             yield Anomaly("no-adaptation", slowest.start, text, (fault, slowest), host_explains)
         for name, times in deliveries.items():
-            slack_s = GROUP_DELIVERY_SLACK_S if name in groups else DELIVERY_SLACK_S
+            slack_s = GROUP_DELIVERY_SLACK_S if name in groups | readers else DELIVERY_SLACK_S
             # These partitions still suffer from an earlier fault, whose recovery has its own limit.
             stalled = {
                 send.partition

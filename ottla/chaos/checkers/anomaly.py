@@ -37,7 +37,7 @@ CHECKS = {
     "app-stalled": "After the faults, the service works through its inputs again.",
     "app-pause": "No input of a service waits longer than longest_pause_seconds while its partition stands still.",
     "app-check": "The app's own function check() raises no exception at the end.",
-    "wrong-read": "Compacted, trimmed and tiered topics return what was written, and keep what they must keep.",
+    "wrong-read": "Compacted, trimmed and tiered topics return what they must keep. Read resumes at its cursor.",
     "wrong-restore": "A restore has every earlier record, whole transactions, and the cause of every effect.",
     "unrepaired": "A damaged replica gets its records back without an operator.",
     "crash": "No node, app or client ends without a reason.",

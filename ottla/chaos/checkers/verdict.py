@@ -14,11 +14,12 @@ from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log, sends_during_epoch_bumps
+from ottla.chaos.checkers.reads import check_reads
 from ottla.chaos.checkers.services import ServiceChecker, ServiceOutcome
 from ottla.chaos.checkers.shares import check_shares, exercised_share_checks
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
 from ottla.chaos.checkers.transactions import check_transactions, exercised_transaction_checks
-from ottla.chaos.checkers.weak_settings import describe_weak_settings
+from ottla.chaos.checkers.weak_settings import LOSSES, describe_weak_settings
 from ottla.chaos.history import (
     AppFinished,
     AssignOp,
@@ -29,6 +30,7 @@ from ottla.chaos.history import (
     HandlerOp,
     History,
     PollOp,
+    ReadOp,
     RegisterOp,
     RunAborted,
     SendOp,
@@ -83,6 +85,7 @@ def judge_history(history: History) -> Verdict:
         *check_downtime(history, downtime),
         *check_adaptation(history),
     ]
+    anomalies += check_reads(history, has_lost_records=any(anomaly.name in LOSSES for anomaly in anomalies))
     rates = undisturbed_rates(history, downtime)
     anomalies += [*check_throughput(history, rates), *check_leaders(history)]
     anomalies += _observed_anomalies(history)
@@ -269,4 +272,6 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "election": run.scenario.guarantees.stable_leaders,
     }
     exercised = exercised_transaction_checks(history) | exercised_share_checks(history)
+    if any(call.records for call in history.of_type(ReadOp)):
+        exercised.add("wrong-read")
     return {name for name in CHECKS if not used.get(name)} - exercised

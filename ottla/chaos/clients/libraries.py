@@ -2,6 +2,7 @@
 
 from ottla.chaos.clients.messaging import PublishWorkloadProducer, PullWorkloadConsumer, StreamWorkloadConsumer
 from ottla.chaos.clients.ports import ClientSetup, MemberPositions, WorkloadConsumer, WorkloadProducer
+from ottla.chaos.clients.reading import ReadWorkloadConsumer
 from ottla.chaos.clients.sdk import SdkWorkloadConsumer, SdkWorkloadProducer
 from ottla.chaos.clients.simulated_kafka.consumer import SimKafkaConsumer
 from ottla.chaos.clients.simulated_kafka.producer import SimKafkaProducer
@@ -37,4 +38,6 @@ def new_consumer(setup: ClientSetup, positions: MemberPositions) -> WorkloadCons
         return KafkaWorkloadConsumer(setup, positions)
     if setup.kind == "grpc":
         return SdkWorkloadConsumer(setup, positions)
+    if setup.kind == "read":
+        return ReadWorkloadConsumer(setup, positions)
     return PullWorkloadConsumer(setup) if setup.kind == "pull" else StreamWorkloadConsumer(setup)

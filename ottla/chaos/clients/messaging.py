@@ -101,7 +101,7 @@ class PullWorkloadConsumer(MessagingClient):
                 await stub.Acknowledge(pb.AcknowledgeRequest(group=group, ack=acks), timeout=CALL_TIMEOUT_S)
             response = await stub.Pull(request, timeout=CALL_TIMEOUT_S)
         self._acks = [received.ack_id for received in response.records]
-        return _values(response.records)
+        return polled_values(response.records)
 
 
 class StreamWorkloadConsumer(MessagingClient):
@@ -139,8 +139,9 @@ class StreamWorkloadConsumer(MessagingClient):
             self._end_stream()
             raise
         self._acks = [received.ack_id for received in response.records]
-        return _values(response.records)
+        return polled_values(response.records)
 
 
-def _values(records: Iterable[pb.ReceivedRecord]) -> list[Polled]:
+def polled_values(records: Iterable[pb.ReceivedRecord | pb.PartitionRecord]) -> list[Polled]:
+    """Return records as the history has them."""
     return [(received.partition, received.record.offset, as_text(received.record.value)) for received in records]

@@ -59,13 +59,13 @@ class MemberPositions:
     """Tracks what a group member has read and not committed. The library's rebalance callbacks update it."""
 
     def __init__(self, client: str, recorder: HistoryRecorder) -> None:
-        self._client = client
-        self._recorder = recorder
+        self.client = client
+        self.recorder = recorder
         self.uncommitted: dict[int, int] = {}
 
     def assigned(self, partitions: Iterable[int]) -> None:
         """Record new partitions."""
-        self._recorder.record(AssignOp(self._recorder.now(), self._client, tuple(sorted(partitions))))
+        self.recorder.record(AssignOp(self.recorder.now(), self.client, tuple(sorted(partitions))))
 
     def revoked(self, partitions: Iterable[int]) -> None:
         """Forget partitions that were revoked or lost."""

@@ -185,5 +185,5 @@ async def wait_while(condition: Callable[[], object], timeout_s: float, recorder
 
 def _only_in_ottla(workload: Workload) -> list[str]:
     """Return the clients of a workload that have no counterpart in the Kafka protocol."""
-    kinds = {*workload.producers, *(member for group in workload.groups for member in group)}
-    return sorted(kinds & {"publish", *UNORDERED}) + ["metadata_clients"] * bool(workload.metadata_clients)
+    kinds = {*workload.producers, *workload.consumers, *(member for group in workload.groups for member in group)}
+    return sorted(kinds & {"publish", "read", *UNORDERED}) + ["metadata_clients"] * bool(workload.metadata_clients)

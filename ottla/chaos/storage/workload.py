@@ -10,6 +10,7 @@ from contextlib import suppress
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import StorageTopic, StorageWorkload
+from ottla.chaos.storage.replays import ReplayClient
 from ottla.chaos.storage.written_topics import RETENTION_BYTES, Content, WrittenTopic, read_partition
 from ottla.chaos.targets.ports import ChaosTarget
 from ottla.client.admin import Admin
@@ -43,6 +44,8 @@ class StorageClients:
         self._workload = workload or StorageWorkload()
         self._target = target
         self._recorder = recorder
+        self._seed = seed
+        self._replays: list[ReplayClient] = []
         self._rng = random.Random(f"{seed} storage")
         self._group = f"{prefix}-chain"
         self._by_kind = {
@@ -67,12 +70,16 @@ class StorageClients:
             self._tasks.append(tasks.create_task(self._write(kind)))
             if kind in ("trimmed", "tiered"):
                 self._tasks.append(tasks.create_task(self._read_and_delete(self._by_kind[kind])))
+        self._replays = [ReplayClient(topic, self._target.grpc, self._seed) for topic in self._by_kind.values()]
+        self._tasks += [tasks.create_task(self._replay(client)) for client in self._replays]
 
     async def finish_storage(self, timeout_s: float) -> None:
         """Stop the clients, and compare the topics with what was written."""
         self._stop.set()
         if self._tasks:
             await wait_for_futures(self._tasks)
+            for client in self._replays:
+                self._report(next(client.problems(), ""))
             async for problem in self.problems(self._target.grpc, math.inf, timeout_s):
                 self._report(problem)
 
@@ -126,6 +133,14 @@ class StorageClients:
         # The next round commits a higher offset.
         with suppress(ClientError):
             await admin.alter_group_offsets(self._group, {(output.name, 0): number + 1})
+
+    async def _replay(self, client: ReplayClient) -> None:
+        try:
+            await client.connect()
+            async for _ in self._steps(self._workload.rate / 2):
+                self._report(await client.replay_once())
+        finally:
+            await client.disconnect()
 
     async def _read_and_delete(self, topic: WrittenTopic) -> None:
         async with Consumer(self._target.grpc, auto_offset_reset="error") as consumer:
