@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from functools import cache, partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from confluent_kafka.admin import AdminClient
 
@@ -43,6 +43,11 @@ class Load(NamedTuple):
     rate: int = 0
     partitions: int = PARTITIONS
     peers: Sequence[str] = ()
+
+    @property
+    def options(self) -> dict[str, object]:
+        """The options for benchmarks/callers."""
+        return {name: getattr(self, name) for name in ("api", "callers", "connections", "records", "rate")}
 
 
 LOADS = {
@@ -102,20 +107,24 @@ def build_callers(folder: Path) -> Path:
     return folder / "callers"
 
 
-def run_callers(program: Path, target: Target, seconds: float) -> Measurement:
-    """Run a load once. Raises CalledProcessError."""
-    options = {name: getattr(target.load, name) for name in ("api", "callers", "connections", "records", "rate")}
-    options |= {"addresses": target.addresses, "topic": target.topic, "seconds": seconds}
+def run_program(program: Path, options: Mapping[str, object], pids: Sequence[int]) -> tuple[dict[str, Any], float]:
+    """Return the program's report, and the processor time of `pids` after its warm-up. Raises CalledProcessError."""
     command = [str(program), *(f"-{name}={value}" for name, value in options.items())]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        began_cpu_s = cpu_s(target.pids)
+        began_cpu_s = cpu_s(pids)
         output = process.stdout.readline()
-        used_s = cpu_s(target.pids) - began_cpu_s
+        used_s = cpu_s(pids) - began_cpu_s
     if process.returncode:
         raise subprocess.CalledProcessError(process.returncode, command)
-    report = json.loads(output)
+    return json.loads(output), used_s
+
+
+def run_callers(program: Path, target: Target, seconds: float) -> Measurement:
+    """Run a load once. Raises CalledProcessError."""
+    options = target.load.options | {"addresses": target.addresses, "topic": target.topic, "seconds": seconds}
+    report, used_s = run_program(program, options, target.pids)
     return Measurement(
         records_per_s=report["records"] / report["elapsed_s"],
         p50_ms=report["p50_ms"],

@@ -1,4 +1,4 @@
-// A load of small requests, for benchmarks/publish.py, which also builds it: it imports the Go example.
+// A load of small requests, or of readers. benchmarks/publish.py builds it, because it imports the Go example.
 //
 // It prints an empty line when its warm-up ends, and then its results as JSON.
 package main
@@ -113,6 +113,10 @@ func main() {
 	debug.SetGCPercent(400)
 	rand.Read(value)
 	nodes, senders := strings.Split(*addresses, ","), []caller{}
+	if *readAPI != "" {
+		measureReaders(nodes)
+		return
+	}
 	for connection := range min(*connections, *callers) {
 		newCaller := connect(nodes[connection%len(nodes)])
 		for number := connection; number < *callers; number += *connections {

@@ -1,4 +1,4 @@
-"""Runs benchmarks/publish.py, whose load generator is built on the Go example."""
+"""Runs benchmarks/publish.py and read.py, whose load generator is built on the Go example."""
 
 import json
 import subprocess
@@ -20,3 +20,9 @@ def test_each_api_of_the_benchmark_runs(tmp_path: Path) -> None:
     rows = [row for row in json.loads(file.read_text("utf-8")) if row["system"] == "Ottla"]
     assert {row["load"]: [*row["statuses"]] for row in rows} == {load: ["OK"] for load in loads}
     assert table.count("| Ottla |") == len(loads)
+
+
+def test_each_load_of_readers_runs() -> None:
+    command = [sys.executable, "-m", "benchmarks.read", "--runs=1", "--scale=0.1"]
+    tables = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
+    assert (tables.count("| `Read` |"), tables.count("| `Consume` |")) == (3, 2)

@@ -1,0 +1,186 @@
+"""Compares `Read` with `Consume`: `python -m benchmarks.read`. It needs Go, an idle machine and three minutes.
+
+NATS JetStream takes part if `nats-server` is on the PATH. `--write` renews the tables of benchmarks/results/read.md.
+"""
+
+import argparse
+import re
+import shutil
+import subprocess
+import tempfile
+import uuid
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from confluent_kafka.admin import AdminClient
+
+from benchmarks.against import ROOT, Version
+from benchmarks.clusters import nats_cluster
+from benchmarks.compare import progress, summary
+from benchmarks.publish import LOADS, Load, build_callers, run_program
+from benchmarks.workloads import PARTITIONS, REPLICAS, create_topic
+
+PAGE = ROOT / "benchmarks/results/read.md"
+FAN_OUT_READERS, FAN_OUT_RATE, FAN_OUT_S = 30, 20, 4
+IDLE_READERS, IDLE_S = 1000, 20
+"""The time covers two keepalives of each reader."""
+BACKLOG = 100_000
+
+Figures = Mapping[str, Sequence[float]]
+"""By the title of an API, beginning with Read. The figures at the same position were measured in turn."""
+
+
+class Cluster(NamedTuple):
+    """A running cluster. `read_apis` has the title of each API of benchmarks/callers/readers.go that it serves."""
+
+    addresses: str
+    pids: Sequence[int]
+    new_topic: Callable[[int], str]
+    publish_api: str
+    bulk_load: Load
+    read_apis: Mapping[str, str]
+
+
+@contextmanager
+def _ottla(folder: Path) -> Iterator[Cluster]:
+    with Version(ROOT).running(folder) as (nodes, _):
+        new_topic = partial(create_topic, AdminClient({"bootstrap.servers": nodes[0]["kafka"], "log_level": 0}))
+        addresses, pids = ",".join(node["grpc"] for node in nodes), [node["pid"] for node in nodes]
+        yield Cluster(addresses, pids, new_topic, "publish", LOADS["bulk"], {"read": "`Read`", "consume": "`Consume`"})
+
+
+@contextmanager
+def _jetstream(folder: Path) -> Iterator[Cluster]:
+    version = subprocess.check_output(["nats-server", "--version"], encoding="utf-8").split()[-1].lstrip("v")
+    with closing(nats_cluster(folder, REPLICAS)) as cluster:
+        for node_id in range(1, REPLICAS + 1):
+            cluster.start_node(node_id)
+        load, apis = LOADS["publish-512"]._replace(api="nats"), {"nats": f"NATS JetStream {version}"}
+        yield Cluster(cluster.addresses, cluster.pids, lambda _: uuid.uuid4().hex, "nats", load, apis)
+
+
+class ReadBenchmark(NamedTuple):
+    """Each load returns its table. `scale` multiplies the durations and the backlog."""
+
+    program: Path
+    clusters: Sequence[Cluster]
+    runs: int
+    scale: float
+
+    def idle(self) -> str:
+        """Measure readers without records, once. `Consume` is left out, because each group would add a topic."""
+        totals, added = {}, {}
+        for cluster in self.clusters:
+            api, title = next(iter(cluster.read_apis.items()))
+            baseline = self._core_percent(cluster, api, PARTITIONS, FAN_OUT_S)
+            total = self._core_percent(cluster, api, PARTITIONS, IDLE_S, readers=IDLE_READERS)
+            totals[title], added[title] = [total], [total - baseline]
+        return _table(f"{IDLE_READERS:,} idle readers", {"% of a core": totals, "added by the readers": added})
+
+    def replay(self) -> str:
+        """Measure one reader of a backlog."""
+        backlog = round(BACKLOG * self.scale)
+        topics = [self._filled_topic(cluster, backlog) for cluster in self.clusters]
+        rates, costs = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
+        for _ in range(self.runs):
+            for cluster, topic in zip(self.clusters, topics, strict=True):
+                for api, title in cluster.read_apis.items():
+                    elapsed_s, used_s = self._run_readers(cluster, api, topic, readers=1, backlog=backlog, seconds=0)
+                    rates[title].append(backlog / elapsed_s)
+                    costs[title].append(used_s / backlog * 1e6)
+        columns = {"records/s": rates, "`Read` / this": _ratios(rates), "CPU µs per record": costs}
+        return _table(f"replay of {backlog:,} records", columns)
+
+    def fan_out(self) -> str:
+        """Measure a producer without readers, and with those of each API."""
+        totals, added = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
+        for _ in range(self.runs):
+            for cluster in self.clusters:
+                baseline = self._core_percent(cluster, next(iter(cluster.read_apis)), 1, FAN_OUT_S, rate=FAN_OUT_RATE)
+                for api, title in cluster.read_apis.items():
+                    total = self._core_percent(cluster, api, 1, FAN_OUT_S, rate=FAN_OUT_RATE, readers=FAN_OUT_READERS)
+                    totals[title].append(total)
+                    added[title].append(total - baseline)
+        columns = {"% of a core": totals, "added by the readers": added, "`Read` / this": _ratios(added)}
+        return _table(f"{FAN_OUT_READERS} readers of {FAN_OUT_RATE} records/s", columns)
+
+    def _core_percent(self, cluster: Cluster, api: str, partitions: int, seconds: float, **options: int) -> float:
+        topic = cluster.new_topic(partitions)
+        elapsed_s, used_s = self._run_readers(cluster, api, topic, seconds=seconds * self.scale, **options)
+        return 100 * used_s / elapsed_s
+
+    def _run_readers(self, cluster: Cluster, api: str, topic: str, **options: float) -> tuple[float, float]:
+        """Return the elapsed time and the nodes' processor time."""
+        target = {"addresses": cluster.addresses, "topic": topic, "api": cluster.publish_api, "read-api": api}
+        report, used_s = run_program(self.program, {**target, **options}, cluster.pids)
+        return report["elapsed_s"], used_s
+
+    def _filled_topic(self, cluster: Cluster, records: int) -> str:
+        topic, load = cluster.new_topic(PARTITIONS), cluster.bulk_load
+        options = {"addresses": cluster.addresses, "topic": topic, "seconds": 2 * self.scale, **load.options}
+        while records > 0:
+            records -= run_program(self.program, options, cluster.pids)[0]["records"]
+        return topic
+
+
+READ_LOADS = {"fan-out": ReadBenchmark.fan_out, "replay": ReadBenchmark.replay, "idle": ReadBenchmark.idle}
+
+
+def _ratios(figures: Figures) -> Figures:
+    (_, read), *others = figures.items()
+    return {
+        title: [ours / theirs for ours, theirs in zip(read, values, strict=True) if theirs > 0]
+        for title, values in others
+    }
+
+
+def _table(load: str, columns: Mapping[str, Figures]) -> str:
+    rows = [[load, *columns], ["---"] * (1 + len(columns))]
+    titles = next(iter(columns.values()))
+    rows += [[title, *(summary(figures.get(title, ())) for figures in columns.values())] for title in titles]
+    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def _parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("loads", nargs="*", metavar="LOAD", help=f"any of {', '.join(READ_LOADS)}; default: all")
+    parser.add_argument("--runs", type=int, default=3, help="measurements of the fan-out and the replay")
+    parser.add_argument("--scale", type=float, default=1, help="a factor for the durations and the backlog")
+    parser.add_argument("--write", action="store_true", help=f"replace the tables of these loads in {PAGE.name}")
+    options = parser.parse_args()
+    if unknown := set(options.loads) - set(READ_LOADS):
+        parser.error(f"there is no load {', '.join(sorted(unknown))}: use {', '.join(READ_LOADS)}")
+    if options.runs < 1 or options.scale < 0.1:
+        parser.error("--runs must be at least 1, and --scale at least 0.1")
+    if options.write and not shutil.which("nats-server"):
+        parser.error("the page has rows for NATS JetStream: put `nats-server` on the PATH")
+    return options
+
+
+def main() -> None:
+    """Measure each load on new clusters, and print its table."""
+    options, systems = _parse_options(), [_ottla]
+    if shutil.which("nats-server"):
+        systems.append(_jetstream)
+    else:
+        progress("NATS JetStream is left out: `nats-server` is not on the PATH")
+    with tempfile.TemporaryDirectory(prefix="ottla-read-") as build:
+        program = build_callers(Path(build))
+        for name in options.loads or READ_LOADS:
+            progress(name)
+            with tempfile.TemporaryDirectory(dir=build) as folder, ExitStack() as running:
+                clusters = [running.enter_context(system(Path(folder, str(n)))) for n, system in enumerate(systems)]
+                table = READ_LOADS[name](ReadBenchmark(program, clusters, options.runs, options.scale))
+            print(table, flush=True)
+            if options.write:
+                page = PAGE.read_text("utf-8")
+                old = re.findall(r"(?m)(?:^\|.*\n)+", page)[list(READ_LOADS).index(name)]
+                PAGE.write_text(page.replace(old, table), "utf-8")
+
+
+if __name__ == "__main__":
+    main()
