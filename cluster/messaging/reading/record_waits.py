@@ -9,23 +9,24 @@ from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.lost_records import confirmed_loss
 from ottla.cluster.messaging.consumers.partition_leader_client import ReadBatches
+from ottla.cluster.messaging.reading.open_batches import OpenBatches, shared_batches
 from ottla.common.callbacks import Callbacks
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 
-OnReadable = Callable[[int, Refusal | None], None]
-"""Gets the partition, and the error if it cannot be read. Each reader raises an exception of its own."""
+OnReadable = Callable[[int, OpenBatches | None, Refusal | None], None]
+"""Gets the partition, its new batches if they are small, and any error. Each reader raises an exception of its own."""
 
 _ABORTED = Refusal(ErrorCode.BROKER_NOT_AVAILABLE, "this node has stopped reading: continue at another one", True)
 
 
 class _Wait(NamedTuple):
     task: asyncio.Task[None]
-    callbacks: Callbacks[int, Refusal | None]
+    callbacks: Callbacks[int, OpenBatches | None, Refusal | None]
 
 
 class RecordWaits:
-    """The waits of one node. They keep no records: a reader that is slow would hold them for all its partitions."""
+    """The waits of one node. They pass small reads on, because reading and decoding are half the cost of a response."""
 
     def __init__(self, dependencies: ConsumerDependencies, registry: ConsumerRegistry) -> None:
         self._node = dependencies
@@ -38,7 +39,7 @@ class RecordWaits:
     def add_waiter(self, query: ReadBatches, on_readable: OnReadable) -> None:
         """Call `on_readable` once, when the query has an outcome. Raises NotServingError."""
         if query not in self._waits:
-            callbacks: Callbacks[int, Refusal | None] = Callbacks()
+            callbacks: Callbacks[int, OpenBatches | None, Refusal | None] = Callbacks()
             task = self._registry.supervise(self._wait(query, callbacks), f"the readers of {query.topic}")
             self._waits[query] = _Wait(task, callbacks)
         self._waits[query].callbacks.add(on_readable)
@@ -50,11 +51,14 @@ class RecordWaits:
         if not callbacks:
             self._waits.pop(query).task.cancel()
 
-    async def _wait(self, query: ReadBatches, callbacks: Callbacks[int, Refusal | None]) -> None:
+    async def _wait(self, query: ReadBatches, callbacks: Callbacks[int, OpenBatches | None, Refusal | None]) -> None:
         refusal: Refusal | None = _ABORTED
+        shared = None
         try:
             while not confirmed_loss(self._node.metadata_view.image, query.topic, query.partition, query.offset):
-                if len((await BatchRead(self._node, query).fetch_batches()).batches):
+                fetched = await BatchRead(self._node, query).fetch_batches()
+                if len(fetched.batches):
+                    shared = await shared_batches(fetched, query.offset)
                     break
             refusal = None
         except OttlaError as error:
@@ -62,4 +66,4 @@ class RecordWaits:
         finally:
             if callbacks:
                 del self._waits[query]
-                callbacks.run(query.partition, refusal)
+                callbacks.run(query.partition, shared, refusal)

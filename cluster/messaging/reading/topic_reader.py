@@ -3,7 +3,7 @@
 Each partition is in one of these states:
 
 - *ready*: it may have records, and waits for its turn.
-- *open*: its batches are in memory. Only one partition is open at a time, so a reader holds one read at most.
+- *open*: its batches are in memory. Only one partition is open, so a reader holds one large read at most.
 - *waiting*: it is at its end, or has no leader. `RecordWaits` makes it ready again, and the others continue meanwhile.
 - *done*: it has caught up, and the client wants no more.
 
@@ -12,46 +12,22 @@ the caller has not seen: each read names the topic id and the last leader epoch,
 """
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+import copy
+from collections.abc import Collection, Mapping
 
 from ottla.cluster.messaging.consumers.batch_read import WAIT_MS, BatchRead
-from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.log_continuity import Continuation, TopicRecreatedError
 from ottla.cluster.messaging.consumers.lost_records import LostRecordsError, confirmed_loss
 from ottla.cluster.messaging.consumers.partition_leader_client import ReadBatches
 from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX, Cursor, Position
+from ottla.cluster.messaging.reading.open_batches import SHARED_BYTES_MAX, OpenBatches
 from ottla.cluster.messaging.reading.record_waits import RecordWaits
 from ottla.cluster.peers.rpc import ATTEMPT_S
-from ottla.cluster.services.fetch import Fetched
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, Refusal, UnknownTopicError
 from ottla.kraft.metadata.image import TopicImage
-from ottla.records.batch import iter_headers
-from ottla.records.record import Record
-from ottla.storage.leader_epochs import LeaderEpochs
-
-
-class OpenBatches:
-    """The result of one read, which is decoded in portions."""
-
-    def __init__(self, fetched: Fetched, offset: int, end_offset: int) -> None:
-        self.partition = fetched.partition
-        self.end_offset = end_offset
-        self.size = len(fetched.batches)
-        self.is_last = end_offset >= fetched.last_stable_offset
-        self.records: Sequence[Record] = ()
-        """The decoded records that follow the cursor."""
-        self.unpacker = BatchUnpacker(fetched.batches, offset, f"{fetched.topic}-{fetched.partition}")
-        self.epochs = LeaderEpochs(
-            (header.partition_leader_epoch, header.base_offset) for _, header in iter_headers(fetched.batches)
-        )
-
-    async def decode_records(self) -> None:
-        """Refill `records` if it is empty. It stays empty at the end. Raises CorruptBatchError."""
-        if not self.records:
-            self.records = [record for record in await self.unpacker.next() if record.offset < self.end_offset]
 
 
 class TopicReader:
@@ -80,6 +56,8 @@ class TopicReader:
         self._failed: set[int] = set()
         """The partitions whose latest read has failed."""
         self._refusal: Refusal | None = None
+        self._shared: OpenBatches | None = None
+        """What a wait has read for a ready partition. Only one is kept, because the client may be slow."""
         self.batches: OpenBatches | None = None
         self.changed = asyncio.Event()
         """Set when the caller should look at `check_topic` and `has_work` again."""
@@ -125,6 +103,12 @@ class TopicReader:
         assert self.batches is None
         partition = next(iter(self._ready))
         del self._ready[partition]
+        if (shared := self._shared) is not None and shared.partition == partition:
+            self._shared = None
+            if shared.size <= max_bytes and not self._stops_at_end:
+                self._failed.discard(partition)
+                self.batches = copy.copy(shared)
+                return
         query = self._query(partition, max_bytes, 0)
         if loss := confirmed_loss(self._node.metadata_view.image, query.topic, partition, query.offset):
             raise LostRecordsError(
@@ -189,13 +173,14 @@ class TopicReader:
         return ReadBatches(self._topic.name, partition, offset, max_bytes, wait_ms, continuation)
 
     def _wait_for_records(self, partition: int) -> None:
-        query = self._query(partition, 1, WAIT_MS)
+        query = self._query(partition, SHARED_BYTES_MAX, WAIT_MS)
         self._waits.add_waiter(query, self._on_readable)
         self._waiting[partition] = query
 
-    def _on_readable(self, partition: int, refusal: Refusal | None) -> None:
+    def _on_readable(self, partition: int, shared: OpenBatches | None, refusal: Refusal | None) -> None:
         del self._waiting[partition]
         self._ready[partition] = None
+        self._shared = self._shared or shared
         self._refusal = self._refusal or refusal
         self.changed.set()
 

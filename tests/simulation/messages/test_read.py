@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from ottla.client.admin import Admin
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
+from ottla.cluster.messaging.consumers import batch_unpacker
 from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.partition_leader_client import LeaderAnswer, PartitionLeaderClient, ReadBatches
 from ottla.cluster.node.broker import Broker
@@ -22,7 +24,7 @@ from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.compression import Compression
-from ottla.records.record import BatchBuilder
+from ottla.records.record import BatchBuilder, decode_records
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from tests.cluster.security.authorization.secured import allow, deny
@@ -95,6 +97,26 @@ async def test_a_reader_starts_where_it_asks_to(node: int) -> None:
             reader = await snapshot(cluster, node, **fields)
             assert ("".join(reader.values), len(reader.responses[0].records)) == (values, 0), fields
             assert (await snapshot(cluster, node, cursor=reader.cursor)).values == [], fields
+
+
+@pytest.mark.parametrize(("size", "decodings"), [(3000, 1), (4090, 3)])
+async def test_waiting_readers_share_the_decoding_of_a_small_batch(size: int, decodings: int) -> None:
+    async with running() as cluster:
+        # Two of the readers need two responses for the batch.
+        requests = [pb.ReadRequest(topic=TOPIC, max_response_bytes=limit) for limit in (8192, 0, 8192)]
+        streams = [stub_of(cluster, OTHER).Read(request) for request in requests]
+        for stream in streams:
+            # The start, and a keepalive, which shows that the reader waits.
+            assert not (await stream.read()).records
+            assert not (await stream.read()).records
+        with patch.object(batch_unpacker, "decode_records", wraps=decode_records) as decode:
+            await cluster.publish("a" * size, "b" * size)
+            for stream in streams:
+                offsets: list[int] = []
+                while len(offsets) < 2:
+                    offsets += [each.record.offset for each in (await stream.read()).records]
+                assert offsets == [0, 1]
+        assert decode.call_count == decodings
 
 
 async def test_each_cursor_continues_after_its_response_at_any_node() -> None:

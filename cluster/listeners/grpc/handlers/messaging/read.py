@@ -22,8 +22,9 @@ from ottla.cluster.messaging.consumers.batch_read import READ_BYTES
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.consumers.record_too_large import exceeds_response
 from ottla.cluster.messaging.reading.cursor import CURSOR_BYTES_MAX, parse_cursor
+from ottla.cluster.messaging.reading.open_batches import OpenBatches
 from ottla.cluster.messaging.reading.read_service import ReadOptions, ReadService
-from ottla.cluster.messaging.reading.topic_reader import OpenBatches, TopicReader
+from ottla.cluster.messaging.reading.topic_reader import TopicReader
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
