@@ -42,11 +42,13 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
             yield Anomaly("no-adaptation", slowest.start, text, (fault, slowest), host_explains)
         for name, times in deliveries.items():
             slack_s = GROUP_DELIVERY_SLACK_S if name in groups | readers else DELIVERY_SLACK_S
-            # These partitions still suffer from an earlier fault, whose recovery has its own limit.
+            # These partitions still suffer from an earlier fault, whose recovery has its own limit. For example, a
+            # member could not leave during an outage, and keeps its partitions until its session expires.
             stalled = {
                 send.partition
                 for send in history.of_type(SendOp)
-                if send.status == "ok" and send.time + slack_s < fault.start < times.get(send.value, history.end)
+                if send.status == "ok"
+                and send.time + DELIVERY_SLACK_S < fault.start < times.get(send.value, history.end)
             }
             judged = [send for send in during if send.status == "ok" and send.partition not in stalled]
             waits = [(times.get(send.value, history.end) - send.time, send) for send in judged]

@@ -8,6 +8,7 @@ from tests.ottla.chaos.histories import poll, send
 
 FAULT = FaultInjected(25, 5, "slow-disk", "leader:0", (1,), "fsyncs", lasting=True)
 BEFORE = send(4, "0a", took=0.1)
+MEMBER = ClientStarted(0, "c", reads=True, group="g")
 
 
 @pytest.mark.parametrize(
@@ -20,6 +21,8 @@ BEFORE = send(4, "0a", took=0.1)
         ([ClientStarted(0, "c", reads=True), send(16, "1b"), poll(19, "0a 1b")], 1),
         # The consumer has not recovered from an earlier fault.
         ([ClientStarted(0, "c", reads=True), send(1, "2c"), send(16, "1b"), poll(19, "0a 1b 2c")], 0),
+        ([MEMBER, send(1, "2c"), send(16, "1b"), poll(50, "0a 1b 2c")], 0),
+        ([MEMBER, send(16, "1b"), poll(50, "0a 1b")], 1),
     ],
 )
 def test_the_service_must_be_normal_from_the_tenth_second(events: list[HistoryEvent], anomalies: int) -> None:
