@@ -26,7 +26,7 @@ from ottla.records.batch import iter_headers
 from ottla.records.stream import end_offset, without_empty_batches
 from ottla.records.transactions import AbortedBatches, AbortedTransaction
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
-from ottla.storage.errors import NotCachedError
+from ottla.storage.errors import NotCachedError, OffsetOutOfRangeError
 
 EMPTY = memoryview(b"")
 PARTITIONS_PER_STEP = 20
@@ -194,6 +194,23 @@ class FetchService:
             aborted=aborted,
         )
 
+    def is_beyond_end(self, request: FetchPosition, result: Fetched) -> bool:
+        """Return whether a read may have failed only because this node does not know the leader that has replaced it.
+
+        The client would reset a valid offset. Call `confirm_leaders` and read again before it gets such a result.
+        """
+        if not isinstance(result.error, OffsetOutOfRangeError):
+            return False
+        try:
+            return request.offset >= self._partitions.serve(request.topic, request.partition).start_offset
+        except OttlaError:
+            # The next read returns this error.
+            return True
+
+    async def confirm_leaders(self) -> None:
+        """Wait until this broker knows of each leader that has replaced it before the call, or serves nothing."""
+        await self._partitions.confirm_roles()
+
     async def fetch(
         self,
         caller: Caller,
@@ -315,6 +332,8 @@ class _PartialFetch:
         """The bytes that were found in each partition. They still count when the records were dropped."""
         self._dropped: dict[int, None] = {}
         self._total_bytes = self._disk_bytes = self._disk_reads = 0
+        self._has_confirmed_leaders = False
+        """Once is enough: the client had all its offsets before it sent the request."""
 
     def partition(self, request: FetchPosition) -> Partition:
         """Return the partition of a request. Raises the errors of FetchService.partition."""
@@ -368,11 +387,19 @@ class _PartialFetch:
             while True:
                 if not self._read_from_cache(index):
                     await self._read_from_disk(index)
+                if self.results[index].error is not None and self._must_confirm_leaders(index):
+                    await self._service.confirm_leaders()
+                    self._has_confirmed_leaders = True
+                    continue
                 if not (self._reader.skips_empty_batches and self._sizes[index]) or self._remove_empty_batches(index):
                     break
                 await self._advance_to_records(index)
             if number % PARTITIONS_PER_STEP == 0:
                 await asyncio.sleep(0)
+
+    def _must_confirm_leaders(self, index: int) -> bool:
+        request, result = self._requests[index], self.results[index]
+        return not self._has_confirmed_leaders and self._service.is_beyond_end(request, result)
 
     def _remove_empty_batches(self, index: int) -> bool:
         """Remove the empty batches of a result. Returns False if it has no others, but the partition may have."""

@@ -109,9 +109,11 @@ class FetchSubscriptions:
         position = cursor.request
         # The first registration may have failed for lack of a lease, and the replica may have been replaced since.
         self._listen(cursor)
-        result = await read_without_blocking(
-            partial(self._service.read, self._caller, position, max_bytes, reader=reader)
-        )
+        read = partial(self._service.read, self._caller, position, max_bytes, reader=reader)
+        result = await read_without_blocking(read)
+        if self._service.is_beyond_end(position, result):
+            await self._service.confirm_leaders()
+            result = await read_without_blocking(read)
         if self._cursors.get(key) is not cursor or result.pending is not None:
             return None
         if result.error is not None:

@@ -28,6 +28,9 @@ class Served(ServedPartitions):
     def require_open(self, partition: Partition) -> None:
         """No topic of a test is closed."""
 
+    async def confirm_roles(self) -> None:
+        """No other broker can lead these partitions."""
+
     def serve(self, topic: str, index: int) -> Partition:
         return self._found(topic, index)
 
