@@ -100,7 +100,7 @@ class SimObjectStores:
         self.failure_rate = 0.0
         """The share of requests that fail. A third of these take effect nevertheless, and a third do so later."""
         self.damage_rate = 0.0
-        """The share of the uploads of records that are confirmed, but lost or damaged."""
+        """The share of the uploads of records and restore points that are confirmed, but lost or damaged."""
         self.originals: dict[str, bytes] = {}
         """What was uploaded, for the objects that were lost or damaged."""
         self.never_intact: set[str] = set()

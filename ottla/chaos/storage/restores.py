@@ -25,6 +25,7 @@ from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.topics import TransactionTopics
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
+from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.common.clock import wall_ms
 from ottla.errors import OttlaError
 from ottla.lab.object_store import end_frequent_listings
@@ -83,17 +84,37 @@ class RestoreCheck:
 
     async def _repaired_point(self, admin: Admin) -> pb.RestorePoint:
         """Wait for an intact restore point. The store loses no last copy, so the disks must have what it lacks."""
-        async with asyncio.timeout(TIMEOUT_S):
-            while True:
-                point = await admin.create_restore_point(TIMEOUT_S)
-                is_intact, status = await self._is_intact(admin, point), await admin.backup_status()
-                for loss in status.losses:
-                    self._report(f"a last copy was deleted: {loss.description}")
-                if status.losses or (is_intact and not point.incomplete_partitions and not status.problems):
-                    return point
-                if not is_intact and not status.problems and status.restore_point_ms == point.time_ms:
-                    self._report(f"the status shows no problem, although {point.key} is damaged")
-                await asyncio.sleep(1)
+        obstacles = ["the first one was not written and verified"]
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                while True:
+                    self._delete_damaged_uploads()
+                    point = await admin.create_restore_point(TIMEOUT_S)
+                    is_intact, status = await self._is_intact(admin, point), await admin.backup_status()
+                    for loss in status.losses:
+                        self._report(f"a last copy was deleted: {loss.description}")
+                    obstacles = [*status.problems]
+                    obstacles += [] if is_intact else [f"{point.key} is damaged"]
+                    obstacles += [f"{point.key} is partial"] if point.incomplete_partitions else []
+                    if status.losses or not obstacles:
+                        return point
+                    if not is_intact and not status.problems and status.restore_point_ms == point.time_ms:
+                        self._report(f"the status shows no problem, although {point.key} is damaged")
+                    await asyncio.sleep(1)
+        except TimeoutError as error:
+            raise TimeoutError(f"no healthy restore point within {TIMEOUT_S:g} s: {'; '.join(obstacles)}") from error
+
+    def _delete_damaged_uploads(self) -> None:
+        """Delete the restore points that did not arrive intact, as the status tells an operator to.
+
+        A controller leaves one behind if it stops before it has read it back. Its successor cannot tell it from one
+        that was damaged later, so it deletes no unused objects until that point expires, which none does here.
+        An invariant checks that no such point is committed.
+        """
+        stores, url = self._source.cluster.stores, self._scenario.node_config[URL_KEY]
+        for where in stores.never_intact:
+            if RestorePoint.parse(where.removeprefix(f"{url}/")):
+                stores.objects.pop(where, None)
 
     async def _is_intact(self, admin: Admin, point: pb.RestorePoint) -> bool:
         problems = await admin.verify_restore_point(point.key)

@@ -34,6 +34,8 @@ class BackupInvariants:
         self._image = image
         clocks = (broker.clock.wall_ms() for broker in self._cluster.brokers())
         self._clock_error_ms = max([self._clock_error_ms, *(abs(time_ms - wall_ms()) for time_ms in clocks)])
+        if image.last_restore_point.sequence > old.last_restore_point.sequence:
+            self._check_upload(image.last_restore_point)
         if image.last_restore_point != old.last_restore_point and self._cluster.stores.originals:
             self._check_restore_point(image.last_restore_point)
         if old.remote_logs is image.remote_logs or old is EMPTY_IMAGE or not image.continues(old.position):
@@ -44,6 +46,11 @@ class BackupInvariants:
                 # A restore or a search adopts objects as they are.
                 if log is not before and before.chains and not before.state:
                     self._check_change(topic_id, before, log)
+
+    def _check_upload(self, last: LastRestorePoint) -> None:
+        prefix = f"{last.url}/{RESTORE_POINTS}/{self._image.cluster_id}/{last.sequence}-{last.time_ms}-"
+        for where in self._cluster.stores.never_intact:
+            assert not where.startswith(prefix), f"{where} is committed, but has not arrived intact"
 
     def _check_restore_point(self, last: LastRestorePoint) -> None:
         """A healthy backup needs no object that was damaged during its upload, or lost before the last listing."""
