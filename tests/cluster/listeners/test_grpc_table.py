@@ -23,7 +23,7 @@ def test_each_method_has_a_row_and_a_handler_for_its_messages() -> None:
 def test_only_these_methods_have_no_guard() -> None:
     assert {name for name, row in METHODS.items() if row.guard is None} == {
         *("Produce", "StreamProduce", "Fetch", "StreamFetch", "ListOffsets", "DeleteRecords"),
-        *("StreamPublish", "Consume", "WatchMember", "ListTransactions", "DescribeCluster"),
+        *("StreamPublish", "Read", "Consume", "WatchMember", "ListTransactions", "DescribeCluster"),
     }
 
 
@@ -34,5 +34,5 @@ def test_the_guard_for_the_cluster_is_used_where_no_other_right_is_needed() -> N
 
 def test_no_row_of_a_stream_asks_for_a_step_that_streams_do_not_have() -> None:
     for name, row in METHODS.items():
-        assert (row.limits is Limits.BY_HANDLER) == row.descriptor.client_streaming, name
+        assert (row.limits is Limits.BY_HANDLER) == (row.descriptor.client_streaming or name == "Read"), name
         assert not (row.descriptor.server_streaming and (row.guard or row.http)), name
