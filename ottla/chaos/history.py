@@ -4,6 +4,7 @@ Times are seconds since the start of the test, on one monotonic clock. An operat
 is Jepsen's: "ok", "fail" (it certainly had no effect), or "info" (it may take effect, also later).
 """
 
+import math
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Annotated, Literal, NamedTuple, TypeVar, cast
@@ -45,6 +46,8 @@ class RunStarted(HistoryEvent, frozen=True, tag="run"):
     """How many faults the test injects if the cluster recovers from each at once."""
     instances: tuple[str, ...] = ()
     """The names of the instances of the service under test."""
+    required_faults: tuple[tuple[str, str], ...] = ()
+    """The kind and role of each fault that must run before a service can pass."""
 
 
 class ClientStarted(HistoryEvent, frozen=True, tag="client"):
@@ -314,6 +317,8 @@ class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
     """The instances of the service under test, if the fault hit those instead of nodes."""
     command_s: Time = 0
     """How long the command took that began the fault. The fault took effect at an unknown moment of that time."""
+    fails_sends: bool = False
+    """This is the last fault: an outage that lasts longer than the service's delivery timeout."""
 
     def __str__(self) -> str:
         if self.instances:
@@ -393,6 +398,8 @@ class History:
             self._by_type.setdefault(type(event), []).append(event)
         self.faults = sorted(self.of_type(FaultInjected), key=lambda fault: fault.start)
         """Ordered by their starts."""
+        self.outage_at = min((fault.start for fault in self.faults if fault.fails_sends), default=math.inf)
+        """When the test began to make a service's sends fail. From then on, only the recovery has a time limit."""
         self.ready_at = max((ready.time for ready in self.of_type(ClientsReady)), default=0.0)
         self.end = self.events[-1].time if self.events else 0.0
         self.run = next(iter(self.of_type(RunStarted)), RunStarted(0, ChaosScenario("history"), "a cluster", ()))

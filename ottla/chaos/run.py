@@ -12,7 +12,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.failover import with_client_timeouts, with_downtime_limits
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.nemesis import Nemesis
-from ottla.chaos.faults.plan import count_in_time, plan_faults
+from ottla.chaos.faults.plan import count_in_time, expected_seconds, plan_faults
 from ottla.chaos.faults.replicas import DamageReplica
 from ottla.chaos.faults.support import check_supported
 from ottla.chaos.final_checks import FinalChecks
@@ -60,6 +60,7 @@ class ChaosRun:
         self._target = target
         self._topic = topic
         self._plan = plan_faults(scenario, scenario.seed)
+        self.expected_s = expected_seconds(self._plan, scenario)
         check_supported(scenario, target)
         self.recorder = HistoryRecorder()
         large_records = scenario.simulator is not None and scenario.simulator.large_records
@@ -114,6 +115,7 @@ class ChaosRun:
                     environment={**environment},
                     planned_faults=planned,
                     instances=self.service.instances.names if self.service else (),
+                    required_faults=tuple((fault.kind, fault.role) for fault in self._plan if fault.is_required),
                 )
                 recorder.record(started)
             # A task of its own, awaited here: a failed TaskGroup may leave a cancellation request on its task.

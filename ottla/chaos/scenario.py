@@ -20,6 +20,10 @@ LASTING_MIN_S = ADAPTATION_S + 4
 QUIET_MIN_S = 10.0
 COMMAND_PAUSE_MIN_S = 5.0
 """The command for results runs about once a second, which is too rarely to measure shorter pauses."""
+SESSION_MARGIN_S = 3.0
+"""A pause exceeds the session timeout by this time, in which the group rebalances."""
+DELIVERY_MARGIN_S = 5.0
+"""The outage exceeds the delivery timeout by this time, in which the service finishes a record and sends its result."""
 APP_ROLE = "app"
 """The role of a fault that hits an instance of the service instead of a node."""
 APP_FAULTS = ("kill", "pause", "restart", "isolate")
@@ -177,6 +181,8 @@ class AppWorkload(_Section, frozen=True):
     """The service's consumer group. Its committed offsets tell a lost record from one that still waits."""
     session_timeout_seconds: Annotated[float, Meta(gt=0, le=3600)] = 45
     """How long the cluster waits for a silent instance. A pause or a cut of an instance lasts longer."""
+    delivery_timeout_seconds: Annotated[float, Meta(gt=0, le=3600)] | None = None
+    """When the service's producer gives up on a record. The test ends with a longer outage of all nodes."""
     quiet_seconds: Seconds | None = None
     """How long no result may have arrived before a missing one counts as lost."""
     restart_every: Annotated[float, Meta(ge=1)] | None = None
@@ -198,6 +204,11 @@ class AppWorkload(_Section, frozen=True):
         """`quiet_seconds`, or its default, which lets a lock or a session expire."""
         return self.quiet_seconds or max(QUIET_MIN_S, self.session_timeout_seconds)
 
+    @property
+    def outage_s(self) -> float:
+        """How long all nodes are down so that the service's sends fail, or 0 for no such outage."""
+        return self.delivery_timeout_seconds + DELIVERY_MARGIN_S if self.delivery_timeout_seconds else 0
+
     def __post_init__(self) -> None:
         if sum(map(bool, (self.file, self.service, self.command))) > 1:
             raise ValueError("name only one of file, service and command")
@@ -205,7 +216,7 @@ class AppWorkload(_Section, frozen=True):
             self._refuse("applies only to `command`; compose sets the replicas of a service", "instances")
         if not self.is_service:
             keys = "input", "results", "promise", "longest_pause_seconds", "group", "session_timeout_seconds"
-            self._refuse("needs a `service` or a `command`", *keys, "quiet_seconds")
+            self._refuse("needs a `service` or a `command`", *keys, "delivery_timeout_seconds", "quiet_seconds")
             if not isinstance(self.dead_letters, str):
                 raise ValueError("the `dead_letters` of an ottla.App are the name of a topic")
             return

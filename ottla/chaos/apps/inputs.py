@@ -55,6 +55,8 @@ class RecordInput(_Inputs):
         super().__init__(workload, first_id, recorder)
         self._producer = producer
         self._on_answer = on_answer
+        self.suspended = asyncio.Lock()
+        """While another task holds it, only bursts are sent."""
         self.failure = ""
         """A clause about the latest record if that has failed, otherwise empty."""
 
@@ -62,7 +64,8 @@ class RecordInput(_Inputs):
         """Send at the scenario's rate, and then wait for all acknowledgements. Raises ClientError."""
         async with asyncio.TaskGroup() as self._tasks:
             while not stop.is_set():
-                await self.send_burst(1)
+                async with self.suspended:
+                    await self.send_burst(1)
                 await asyncio.sleep(1 / self._workload.rate)
 
     async def send_burst(self, count: int) -> None:

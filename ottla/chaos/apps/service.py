@@ -16,7 +16,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
 
 from ottla.chaos.apps.commands import IdCommand
@@ -28,9 +28,10 @@ from ottla.chaos.checkers.ledger import PROBES_MIN, Ledger
 from ottla.chaos.clients.workload import wait_while
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import Injection
+from ottla.chaos.faults.processes import ProcessFault
 from ottla.chaos.history import AppFinished, AppLogged, WarningRaised
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.scenario import SESSION_MARGIN_S, ChaosScenario
 from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
@@ -45,8 +46,6 @@ BACKLOG_S = 0.25
 """Half of a burst must be left in each partition after this time, so that the rest outlasts the start of a fault."""
 STREAM_STEP, STREAM_START_S, STREAM_S = 10, 10.0, 1.5
 """A stream has so many inputs in each step, may need so long until the first are accepted, and then lasts so long."""
-SESSION_MARGIN_S = 3.0
-"""A pause exceeds the session timeout by this time, in which the group rebalances."""
 DELAY_FACTOR = 1.5
 """A missing result gets so much more time than the slowest one has needed."""
 WATCH_EVERY_S = 1.0
@@ -308,6 +307,26 @@ class ServiceUnderTest:
             finally:
                 await self._perform(end, instances)
             return evidence
+
+    async def fail_sends(self, injection: Injection) -> str:
+        """Kill the nodes. Paused ones would later append the requests in their sockets, and so hide a loss.
+
+        A consumer gets no work during the outage, and could finish its backlog while the kills take effect. So the
+        instances are paused until the nodes are down, and a last burst answers the fetches that they have left open.
+        Requests of an input command need none of this, because they still reach the service.
+        """
+        async with self._has_fault, AsyncExitStack() as outage, AsyncExitStack() as paused:
+            await self._perform("start", await self.instances.ended())
+            if isinstance(self._input, RecordInput):
+                paused.push_async_callback(self._perform, "resume", self.instances.names)
+                await self._perform("pause", self.instances.names)
+                # The test's own sends must not time out: their duplicates would be blamed on the service.
+                await outage.enter_async_context(self._input.suspended)
+                self._stream_until = 0
+                await self._input.send_burst(FIRST_BURST)
+                await wait_while(lambda: self._input.unanswered, FIRST_RESULT_S, self._recorder)
+            evidence = await ProcessFault("kill", "start").take_out(injection, when_down=paused.aclose)
+        return evidence and f"{evidence}, to make the service's sends fail"
 
     async def _perform(self, action: Action, instances: Sequence[str]) -> None:
         await run_to_their_ends(self.instances.perform(action, name) for name in instances)

@@ -94,8 +94,9 @@ def measure_downtime(history: History) -> list[ClientDowntime]:
         client_waits.sort()
         all_gaps = find_gaps(client, partition, client_waits, faults)
         gaps = tuple(gap for gap in all_gaps if not _is_first_rebalance(gap, history))
-        down_s = sum(gap.seconds for gap in gaps if gap.seconds >= DOWNTIME_MIN_S)
-        availability = 1 - down_s / (client_waits[-1].end - min(wait.start for wait in client_waits)) if down_s else 1.0
+        end = min(client_waits[-1].end, history.outage_at)
+        down_s = sum(gap.seconds for gap in gaps if gap.seconds >= DOWNTIME_MIN_S and gap.end <= end)
+        availability = 1 - down_s / (end - min(wait.start for wait in client_waits)) if down_s else 1.0
         records = sum(wait.succeeded for wait in client_waits)
         downtimes.append(ClientDowntime(client, partition, not reads, records, max(0.0, availability), gaps))
     return downtimes
@@ -143,14 +144,14 @@ def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Ite
         yield from _check_acknowledgements(history, downtimes, limits.downtime_seconds)
     for downtime in downtimes:
         for gap in downtime.gaps:
-            exceeded = []
+            exceeded, counted_s = [], min(gap.end, history.outage_at) - gap.start
             if gap.seconds > limits.recovery_seconds:
                 recovery_s = _longest_without_fault(gap, history.faults)
                 exceeded.append(("slow-recovery", "recovery_seconds", recovery_s, limits.recovery_seconds))
             if downtime.produces and limits.downtime_seconds is not None:
-                exceeded.append(("downtime", "downtime_seconds", gap.seconds, limits.downtime_seconds))
+                exceeded.append(("downtime", "downtime_seconds", counted_s, limits.downtime_seconds))
             if not downtime.produces and limits.read_downtime_seconds is not None:
-                exceeded.append(("downtime", "read_downtime_seconds", gap.seconds, limits.read_downtime_seconds))
+                exceeded.append(("downtime", "read_downtime_seconds", counted_s, limits.read_downtime_seconds))
             for name, key, seconds, limit in exceeded:
                 if seconds > limit:
                     text = f"a downtime of {gap}, exceeds the limit of {limit:g} s ({key})"
@@ -161,7 +162,7 @@ def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Ite
                 f"partition {downtime.partition} served {downtime.client} for {downtime.availability:.2%} of the time"
             )
             text += f", less than {limits.availability:.2%}"
-            down = [gap for gap in downtime.gaps if gap.seconds >= DOWNTIME_MIN_S]
+            down = [gap for gap in downtime.gaps if gap.seconds >= DOWNTIME_MIN_S and gap.end <= history.outage_at]
             delay_s = sum(host_delay_s(history, gap.start, gap.end) for gap in down)
             own_share = 1 - delay_s / sum(gap.seconds for gap in down)
             host_explains = (1 - downtime.availability) * own_share <= 1 - limits.availability
@@ -178,7 +179,7 @@ def _check_acknowledgements(history: History, downtimes: Sequence[ClientDowntime
         if send.time - start <= limit_s:
             break
         own = (gap for gap in reported if (gap.client, gap.partition) == (send.client, send.partition))
-        if not any(gap.start < send.time and start < gap.end for gap in own):
+        if start + limit_s < history.outage_at and not any(gap.start < send.time and start < gap.end for gap in own):
             wait = Gap(send.client, send.partition, start, send.time, _cause(history.faults, start, send.time))
             text = f"a wait for an acknowledgement of {wait}, exceeds the limit of {limit_s:g} s (downtime_seconds)"
             host_explains = wait.seconds - host_delay_s(history, start, send.time) <= limit_s

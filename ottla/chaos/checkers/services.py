@@ -161,7 +161,8 @@ class ServiceChecker:
 
     def _pauses_above_limit(self) -> list[Gap]:
         limit_s = self._app.longest_pause_seconds
-        return [pause for pause in self._pauses if limit_s is not None and pause.seconds > limit_s]
+        end = self._history.outage_at
+        return [pause for pause in self._pauses if limit_s is not None and min(pause.end, end) - pause.start > limit_s]
 
     def _long_pauses(self) -> Iterator[Anomaly]:
         limit_s = self._app.longest_pause_seconds or 0

@@ -22,7 +22,7 @@ def undisturbed_rates(history: History, downtimes: Sequence[ClientDowntime]) -> 
     disturbed += [(gap.start, gap.end) for gap in gaps if gap.fault and gap.start <= gap.fault.time]
     skipped = {second for start, end in disturbed for second in range(int(start), math.ceil(end))}
     seconds = range(math.ceil(history.ready_at), int(max((send.start for send in sends), default=0)))
-    return {second: acks[second] for second in seconds if second not in skipped}
+    return {second: acks[second] for second in seconds if second not in skipped and second < history.outage_at}
 
 
 def check_throughput(history: History, rates: dict[int, int]) -> Iterator[Anomaly]:
@@ -39,11 +39,11 @@ def check_leaders(history: History) -> Iterator[Anomaly]:
     if not history.run.scenario.guarantees.stable_leaders:
         return
     for term in history.of_type(ControllerObserved)[1:]:
-        if term.time > history.ready_at:
+        if history.ready_at < term.time < history.outage_at:
             yield Anomaly("election", term.time, f"node {term.node} became the controller in term {term.term}", (term,))
     known: dict[int, PartitionObserved] = {}
     for state in history.of_type(PartitionObserved):
         before, known[state.partition] = known.get(state.partition, state), state
-        if state.time > history.ready_at and state.epoch != before.epoch:
+        if history.ready_at < state.time < history.outage_at and state.epoch != before.epoch:
             text = f"node {before.leader} lost the leadership of partition {state.partition}"
             yield Anomaly("election", state.time, text, (before, state))

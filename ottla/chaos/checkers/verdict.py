@@ -9,6 +9,7 @@ import msgspec
 from ottla.chaos.checkers.adaptation import check_adaptation, doubts_about_adaptation
 from ottla.chaos.checkers.anomaly import CHECKS, Anomaly
 from ottla.chaos.checkers.consumers import check_consumers
+from ottla.chaos.checkers.coverage import doubts_about_round, warnings_about_sends
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
 from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
@@ -122,7 +123,7 @@ def judge_history(history: History) -> Verdict:
         warnings.append(f"These kinds of faults did not occur in time: {', '.join(skipped)}. Raise `seconds`.")
     if unprotected := sends_during_epoch_bumps(history):
         warnings.append(f"{len(unprotected):,} records were not checked for duplicates: librdkafka had timed out.")
-    warnings += [warning.text for warning in history.of_type(WarningRaised)]
+    warnings += _scenario_warnings(history, has_passed=result == "pass")
     checks = {name: counts.get(name, None if name in unused else 0) for name in CHECKS}
     longest = max((gap for client in downtime for gap in client.gaps), key=lambda gap: gap.seconds, default=None)
     return Verdict(
@@ -138,6 +139,12 @@ def judge_history(history: History) -> Verdict:
         downtime=downtime,
         service=service.outcome(examples) if service else None,
     )
+
+
+def _scenario_warnings(history: History, *, has_passed: bool) -> Iterator[str]:
+    if has_passed and history.run.scenario.service:
+        yield from warnings_about_sends(history.run.scenario.service)
+    yield from (warning.text for warning in history.of_type(WarningRaised))
 
 
 def _count_anomalies(anomalies: Sequence[Anomaly]) -> tuple[Counter[str], list[Anomaly]]:
@@ -169,6 +176,7 @@ def _observed_anomalies(history: History) -> Iterator[Anomaly]:
 
 def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[str]:
     """Return the reasons why the absence of anomalies proves nothing."""
+    yield from doubts_about_round(history)
     yield from _doubts_about_faults(history)
     yield from doubts_about_adaptation(history)
     if history.run.scenario.app is not None and not history.run.scenario.service:
@@ -211,6 +219,10 @@ def _doubts_about_faults(history: History) -> Iterator[str]:
 
 
 def _skipped_kinds(history: History, rules: Sequence[FaultRule]) -> list[str]:
+    if history.run.required_faults:
+        # These never lack time, and `doubts_about_round` reports them.
+        return []
+
     def name(kind: str, role: str) -> str:
         return f"{kind} on {'the app' if role == APP_ROLE else 'a node'}" if history.run.scenario.service else kind
 

@@ -42,6 +42,10 @@ class TestedService(Protocol):
         """Do to instances what `FaultKind.apply_fault` does to nodes."""
         ...
 
+    async def fail_sends(self, injection: Injection) -> str:
+        """Kill the nodes while the service has results to send. Returns the observed effect, "" for none."""
+        ...
+
 
 class Nemesis:
     """Starts faults in the order of the plan. Without `stacks_faults`, a node has one fault at a time."""
@@ -80,7 +84,7 @@ class Nemesis:
         self._active: list[asyncio.Task[None]] = []
 
     async def inject_faults(self, plan: Sequence[PlannedFault]) -> bool:
-        """Follow the plan until the scenario's time is over, and wait for the cluster to recover.
+        """Follow the plan until the time is over and the required faults have run. Wait for the cluster to recover.
 
         Faults are never cancelled, because a hook must not be left half done. If this is cancelled, they end early, and
         it waits for that. Returns False if a hook has failed. Raises ChaosError.
@@ -98,7 +102,8 @@ class Nemesis:
     async def _follow_plan(self, plan: Sequence[PlannedFault]) -> None:
         began, was_exclusive, is_over = self._recorder.now(), False, False
         for number, fault in enumerate(plan, self._first_number):
-            if is_over and not fault.extends_test:
+            is_optional = not (fault.extends_test or fault.is_required)
+            if is_over and is_optional:
                 continue
             await self._wait_until(began + fault.at)
             due, rng = self._recorder.now(), random.Random(fault.seed)
@@ -117,7 +122,7 @@ class Nemesis:
                 raise ChaosError(f"none of the nodes {self._target.ids} has the role {fault.role}")
             if self._interrupted.is_set():
                 break
-            if self._recorder.now() > began + self._scenario.seconds and not fault.extends_test:
+            if self._recorder.now() > began + self._scenario.seconds and is_optional:
                 is_over = True
                 continue
             if self._service is not None:
@@ -212,6 +217,8 @@ class Nemesis:
         try:
             if self._service is not None and instances:
                 evidence = await self._service.apply_fault(fault.kind, instances, injection)
+            elif self._service is not None and fault.fails_sends:
+                evidence = await self._service.fail_sends(injection)
             else:
                 evidence = await KINDS[fault.kind].apply_fault(injection)
             if evidence and injection.failover is not None and injection.failover.outcome:
@@ -239,6 +246,7 @@ class Nemesis:
                     fault.lasting,
                     instances,
                     command_s,
+                    fails_sends=fault.fails_sends,
                 )
             )
             if KINDS[fault.kind].occupies_nodes:

@@ -10,11 +10,13 @@ from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.membership import LoseMajority
 from ottla.chaos.faults.outages import OffAfterOutage
 from ottla.chaos.faults.replicas import DamageReplica
-from ottla.chaos.scenario import APP_FAULTS, APP_ROLE, ChaosScenario, FaultRule, ReplicaDamage
+from ottla.chaos.scenario import APP_FAULTS, APP_ROLE, SESSION_MARGIN_S, ChaosScenario, FaultRule, ReplicaDamage
 
 FIRST_AT_S = 2.0
 FAILOVER_SHARE = 0.25
 """A failover is expected to take this share of the allowed downtime."""
+CATCH_UP_S = 4.0
+"""The expected time in which a service recovers from a fault and gets the backlog for the next."""
 
 
 class PlannedFault(NamedTuple):
@@ -30,11 +32,16 @@ class PlannedFault(NamedTuple):
     damage: ReplicaDamage | None
     lasting: bool
     until_failover: bool
+    is_required: bool = False
+    """The fault belongs to the full round that a service needs to pass, so it runs even if the time is over."""
+    fails_sends: bool = False
+    """This is the outage that lasts longer than the service's delivery timeout."""
 
     @property
     def is_exclusive(self) -> bool:
         """Whether the fault needs a healthy cluster, and overlaps with no other."""
-        return self.lasting or self.until_failover or self.role == APP_ROLE or KINDS[self.kind].is_exclusive
+        acts_on_service = self.role == APP_ROLE or self.fails_sends
+        return self.lasting or self.until_failover or acts_on_service or KINDS[self.kind].is_exclusive
 
     @property
     def extends_test(self) -> bool:
@@ -63,16 +70,11 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     choices = [(rule, kind, role) for rule in scenario.faults for kind in rule.kinds for role in rule.roles]
     for rule, kind, role in choices:
         _check_choice(scenario, kind, role)
-        if rule.lasting and role == APP_ROLE:
-            raise ChaosError("a lasting fault needs the role of a node: remove the role app")
-        if rule.until_failover and not KINDS[kind].can_wait_for_failover:
-            raise ChaosError(f"the fault {kind} cannot last until a failover: remove until_failover")
-        if rule.damage is not None and rule.damage not in getattr(KINDS[kind], "damages", ()):
-            raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/reference/chaos.md")
+        _check_rule(rule, kind, role)
     for kind in scenario.simulator.idle_faults if scenario.simulator else ():
         _check_choice(scenario, kind, "any")
 
-    def planned(at: float, rule: FaultRule, kind: str, role: str) -> PlannedFault:
+    def planned(at: float, rule: FaultRule, kind: str, role: str, *, is_repeat: bool = False) -> PlannedFault:
         # With a service, these roles belong to its input topic, whose partitions are unknown so far.
         if role in ("leader", "follower") and not (scenario.service and not scenario.service.input):
             role = f"{role}:{rng.randrange(scenario.workload.partitions)}"
@@ -92,6 +94,7 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
             damage=rule.damage,
             lasting=rule.lasting,
             until_failover=rule.until_failover,
+            is_required=scenario.service is not None and not is_repeat,
         )
 
     plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None and not rule.once]
@@ -100,12 +103,31 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
             at = rng.uniform(0, 0.9 * scenario.seconds) if rule.at is None else rule.at
             plan.append(planned(at, rule, rng.choice(rule.kinds), rng.choice(rule.roles)))
     repeated = [choice for choice in choices if choice[0].at is None and not choice[0].once]
-    at, remaining = FIRST_AT_S, repeated[:0]
-    while repeated and at < scenario.seconds:
+    at, remaining, round_end = FIRST_AT_S, repeated[:0], len(plan) + len(repeated)
+    while repeated and (at < scenario.seconds or (scenario.service and len(plan) < round_end)):
         remaining = remaining or sorted(rng.sample(repeated, len(repeated)), key=_urgency)
-        plan.append(planned(at, *remaining.pop()))
+        plan.append(planned(at, *remaining.pop(), is_repeat=len(plan) >= round_end))
         at += rng.expovariate(1 / scenario.fault_every) if scenario.overlap else scenario.fault_every
-    return sorted((fault for fault in plan if fault.at < scenario.seconds), key=lambda fault: fault[:5])
+    plan = sorted((each for each in plan if each.at < scenario.seconds or each.is_required), key=lambda each: each[:5])
+    if scenario.service and scenario.service.outage_s:
+        # It comes last, because a later fault could make the group deliver the dropped records again.
+        at = max(scenario.seconds, plan[-1].at)
+        outage = FaultRule(("kill",), seconds=scenario.service.outage_s, at=at)
+        plan.append(planned(at, outage, "kill", "all")._replace(fails_sends=True))
+    return plan
+
+
+def expected_seconds(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> float:
+    """Estimate how long the faults take. For a service, `seconds` is only the minimum."""
+    if scenario.service is None:
+        return scenario.seconds
+    end, rebalance_s = 0.0, scenario.service.session_timeout_seconds + SESSION_MARGIN_S
+    for fault in plan:
+        if fault.is_required or end <= scenario.seconds:
+            # Only an instance that shuts down leaves its group before its session times out.
+            is_silent = fault.role == APP_ROLE and fault.kind != "restart"
+            end = max(end, fault.at) + max(fault.seconds, rebalance_s if is_silent else 0) + CATCH_UP_S
+    return max(scenario.seconds, round(end))
 
 
 def _urgency(choice: tuple[FaultRule, str, str]) -> int:
@@ -123,10 +145,19 @@ def count_in_time(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> int:
         others = busy_until.values() if place == "all" else (busy_until.get(place, 0), busy_until.get("all", 0))
         begins = max((fault.at, *others))
         if begins > scenario.seconds:
-            return count
+            return count + sum(later.is_required for later in plan[count:])
         failover_s = FAILOVER_SHARE * (scenario.guarantees.downtime_seconds or 0) if fault.until_failover else 0
         busy_until[place] = begins + (0 if fault.extends_test else max(fault.seconds, failover_s))
     return len(plan)
+
+
+def _check_rule(rule: FaultRule, kind: str, role: str) -> None:
+    if rule.lasting and role == APP_ROLE:
+        raise ChaosError("a lasting fault needs the role of a node: remove the role app")
+    if rule.until_failover and not KINDS[kind].can_wait_for_failover:
+        raise ChaosError(f"the fault {kind} cannot last until a failover: remove until_failover")
+    if rule.damage is not None and rule.damage not in getattr(KINDS[kind], "damages", ()):
+        raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/reference/chaos.md")
 
 
 def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:

@@ -1,6 +1,7 @@
 """Faults of whole processes."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from ottla.chaos.errors import ChaosError
@@ -24,9 +25,15 @@ class ProcessFault(FaultKind):
         self.actions = self._begin_and_end = begin, end
 
     async def apply_fault(self, injection: Injection) -> str:
+        return await self.take_out(injection)
+
+    async def take_out(self, injection: Injection, when_down: Callable[[], Awaitable[None]] | None = None) -> str:
+        """Apply the fault, and call `when_down` before its duration begins to count."""
         begin, end = self._begin_and_end
         try:
             await injection.perform(begin)
+            if when_down is not None:
+                await when_down()
             probes = asyncio.gather(*map(injection.target.admin.responds, injection.nodes))
             responses, _ = await asyncio.gather(probes, injection.hold())
             if any(responses):

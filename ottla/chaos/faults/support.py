@@ -46,7 +46,8 @@ def _unsupported_part(scenario: ChaosScenario, target_type: TargetType, actions:
         return part
     for name in _kinds(scenario):
         if (KINDS[name].needs_own_cluster and not is_own) or not actions >= {*KINDS[name].actions}:
-            return f"the fault {name}"
+            is_listed = name in _listed_kinds(scenario)
+            return f"the fault {name}" if is_listed else "the outage for `delivery_timeout_seconds`"
     return ""
 
 
@@ -63,5 +64,10 @@ def _unsupported_part_of_app(scenario: ChaosScenario, target_type: TargetType) -
 
 
 def _kinds(scenario: ChaosScenario) -> list[str]:
-    """Return the kinds of the faults of nodes. The plan reports unknown kinds."""
+    """Return the kinds of the faults of nodes, including the outage that makes a service's sends fail."""
+    return _listed_kinds(scenario) + (["kill"] if scenario.service and scenario.service.outage_s else [])
+
+
+def _listed_kinds(scenario: ChaosScenario) -> list[str]:
+    """Return the kinds that [[faults]] has for nodes. The plan reports unknown kinds."""
     return [kind for rule in scenario.faults if {*rule.roles} != {APP_ROLE} for kind in rule.kinds if kind in KINDS]

@@ -36,7 +36,7 @@ async def show_progress(run: ChaosRun) -> None:
 
 
 def _status(run: ChaosRun) -> Group:
-    now, total = run.recorder.now(), run.scenario.seconds
+    now, total = run.recorder.now(), run.expected_s
     done = 0.0 if run.ready_at is None else min(total, now - run.ready_at)
     faults = "".join(f"; node {node}: {kind}" for node, kind in run.observer.faulty.items())
     table = Table("CLIENT", "RECORDS", "ERRORS", "LONGEST SILENCE NOW", box=None, pad_edge=False)

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import typer
 
+from ottla.chaos.checkers.coverage import warnings_about_sends
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.faults.plan import plan_faults
+from ottla.chaos.faults.plan import expected_seconds, plan_faults
 from ottla.chaos.faults.support import check_supported
 from ottla.chaos.history import History, RunAborted, encode_events
 from ottla.chaos.host import describe_host, observe_host
@@ -32,7 +33,7 @@ def confirm_faults(
     scenario: ChaosScenario, target: ChaosTarget, instances: ServiceInstances | None, *, yes: bool
 ) -> None:
     """Show what the test will do, and ask unless `yes`. Raises ChaosError if the user does not agree."""
-    plan_faults(scenario, scenario.seed or 0)  # An invalid scenario is refused before the question.
+    plan = plan_faults(scenario, scenario.seed or 0)  # An invalid scenario is refused before the question.
     check_supported(scenario, target)
     lines = [f"Planned faults on {target.description}:"]
     for rule in scenario.faults:
@@ -41,11 +42,15 @@ def confirm_faults(
             lines.append(f"  {', '.join(rule.kinds)} on {', '.join(nodes)}: {length}")
         if instances is not None and APP_ROLE in rule.roles:
             lines.append(f"  {', '.join(rule.kinds)} on {' or '.join(instances.names)}")
+    if plan and plan[-1].fails_sends:
+        lines.append(f"  kill on ALL NODES at once: for {plan[-1].seconds:g} s at the end, to make sends fail")
     if scenario.overlap:
         lines.append("Faults overlap, so all brokers may be down at once.")
     if scenario.service is None:
         lines.append("The test uses its own topics and groups, but the faults affect every client of the cluster.")
     else:
+        lines.append(f"Expected duration: about {expected_seconds(plan, scenario):g} s, plus warm-up and final checks.")
+        lines += warnings_about_sends(scenario.service)
         lines += _effects_on_service(scenario.service)
     echo("\n".join(dict.fromkeys(lines)), err=True)
     if not (yes or sys.stdin.isatty()):
@@ -87,7 +92,8 @@ async def _run(
 ) -> tuple[History, bool]:
     run = ChaosRun(scenario, target, f"ottla-chaos-{secrets.token_hex(4)}", instances)
     clear_reports(out)
-    echo(f"{scenario.name} on {target.description} for {scenario.seconds:g} s, seed {scenario.seed}", err=True)
+    duration = f"{'about ' if scenario.service else ''}{run.expected_s:g} s"
+    echo(f"{scenario.name} on {target.description} for {duration}, seed {scenario.seed}", err=True)
     seed = [] if any(argument.startswith("--seed") for argument in sys.argv) else ["--seed", str(scenario.seed)]
     environment = {"command": shlex.join(["ottla", *sys.argv[1:], *seed])} | describe_host("confluent-kafka")
     interrupted = asyncio.Event()

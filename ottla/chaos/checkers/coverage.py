@@ -1,0 +1,33 @@
+"""Says what the test of a service has left out, so that a pass claims no more than was tested."""
+
+from collections import Counter
+from collections.abc import Iterator
+
+from ottla.chaos.history import History
+from ottla.chaos.scenario import AppWorkload
+
+RECONNECT_S = 15.0
+"""An allowance for the start of the nodes and for a client's backoff, which is up to 10 s in librdkafka."""
+
+
+def doubts_about_round(history: History) -> Iterator[str]:
+    """Name the required faults that did not run."""
+    missing = Counter(history.run.required_faults) - Counter((fault.kind, fault.role) for fault in history.faults)
+    if missing:
+        names = ", ".join(f"{kind} on {role}" for kind, role in missing)
+        yield f"A pass needs one full round of faults, but the test did not run {names}. The warnings say why."
+
+
+def warnings_about_sends(app: AppWorkload) -> Iterator[str]:
+    """Say why a service that ignores failed sends could pass."""
+    if not app.outage_s:
+        yield (
+            "Failed sends are not tested. If the service produces records, set `delivery_timeout_seconds` in [app] "
+            "to its producer's delivery timeout."
+        )
+    elif app.input is None and app.session_timeout_seconds < app.outage_s + RECONNECT_S:
+        yield (
+            f"An ignored send error may go unnoticed: a consumer whose session ({app.session_timeout_seconds:g} s) "
+            "expires during the outage reads its records again. Make the session timeout at least "
+            f"{app.outage_s + RECONNECT_S:g} s or lower the delivery timeout, both in the service and in [app]."
+        )
