@@ -69,8 +69,10 @@ def describe_weak_settings(history: History, anomalies: Collection[Anomaly]) -> 
     for client in history.of_type(ClientStarted):
         for weakness in _client_weaknesses(client):
             owners.setdefault(weakness, []).append(client.client)
-    # The settings of a topic cannot explain what a service has done without a fault of a node.
-    possible = {anomaly.name for anomaly in anomalies if (anomaly.fault.nodes if anomaly.fault else not anomaly.ids)}
+    # The settings of a topic cannot explain what a service has done without a fault of a node, or with the
+    # sends that the test has made fail.
+    others = [anomaly for anomaly in anomalies if not (anomaly.fault and anomaly.fault.fails_sends)]
+    possible = {anomaly.name for anomaly in others if (anomaly.fault.nodes if anomaly.fault else not anomaly.ids)}
     kinds, lines = {fault.kind for fault in history.faults}, []
     for weakness, names in owners.items():
         text = f"{weakness.setting} ({', '.join(names)}): {weakness.risk}."

@@ -11,7 +11,7 @@ from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.plan import plan_faults
 from ottla.chaos.faults.support import check_supported
-from ottla.chaos.history import FaultInjected, History, RunStarted
+from ottla.chaos.history import FaultInjected, History, RunStarted, TopicDescribed
 from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario_files import parse_scenario
 from ottla.chaos.targets.simulated import SimulatedTarget
@@ -22,7 +22,7 @@ from ottla.client.records import ConsumerRecord
 from ottla.lab.loop import simulate
 from ottla.lab.nodes import Action
 from tests.ottla.chaos.test_services import Billing
-from tests.support.bad_services import history, result
+from tests.support.bad_services import history, result, sent
 
 APP = """
 [app]
@@ -45,7 +45,7 @@ groups = []
 [guarantees]
 downtime_seconds = 5
 read_downtime_seconds = 5
-availability = 0.8
+availability = 0.9
 """
 
 
@@ -114,7 +114,7 @@ def test_only_the_outage_shows_an_ignored_send_error(
             replace(each, fails_sends=False) if isinstance(each, FaultInjected) else each for each in events.events
         )
         checks = judge_history(History(plain)).checks
-        assert all(checks[name] for name in ("downtime", "availability", "app-pause"))
+        assert [name for name in ("downtime", "availability", "app-pause") if not checks[name]] == []
 
 
 @pytest.mark.parametrize("seconds", [1, 300])
@@ -169,3 +169,11 @@ def test_the_outage_needs_its_hooks() -> None:
     check_supported(parse_scenario(RESTART + APP), hooks("stop", "start"))
     with pytest.raises(ChaosError, match=r"`delivery_timeout_seconds`.*--hook 'kill=COMMAND'"):
         check_supported(parse_scenario(RESTART + APP + OUTAGE), hooks("stop", "start"))
+
+
+@pytest.mark.parametrize("fails_sends", [True, False])
+def test_a_topic_is_not_blamed_for_sends_that_the_test_has_made_fail(fails_sends: bool) -> None:
+    kill = FaultInjected(28, 20, "kill", "all", (1,), "confirmed unreachable", fails_sends=fails_sends)
+    events = history(TopicDescribed(0, "orders", 1, {}), result(2, 5), sent(19), kill, committed=20)
+    verdict = judge_history(History(events))
+    assert (verdict.result, bool(verdict.weak_settings)) == ("fail", not fails_sends)
