@@ -12,7 +12,7 @@ from typing import Annotated, Literal, NamedTuple, TypeVar, cast
 import msgspec
 
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.scenario import ChaosScenario, Ending
+from ottla.chaos.scenario import ChaosScenario, Ending, FaultMoment
 
 ERROR_MAX = 200
 """The length of an error message in the history."""
@@ -319,6 +319,8 @@ class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
     """How long the command took that began the fault. The fault took effect at an unknown moment of that time."""
     fails_sends: bool = False
     """This is the last fault: an outage that lasts longer than the service's delivery timeout."""
+    moment: FaultMoment | None = None
+    """The moment at which this fault of all instances was aimed."""
 
     def __str__(self) -> str:
         if self.instances:

@@ -24,7 +24,7 @@ class ClusterObserver:
     def __init__(self, target: ChaosTarget, topic: str, group: str, recorder: HistoryRecorder) -> None:
         self._target = target
         self.topic = topic
-        self._group = group
+        self.group = group
         """The group whose coordinator has the role "coordinator"."""
         self._recorder = recorder
         self.layouts: dict[int, PartitionLayout] = {}
@@ -156,14 +156,14 @@ class ClusterObserver:
         if self._controller == node:
             return "the controller"
         with suppress(ClientError):
-            if await self._target.admin.coordinator(self._source(), self._group) != node:
+            if await self._target.admin.coordinator(self._source(), self.group) != node:
                 return ""
         return "the group coordinator"
 
     async def _look_up_role(self, role: str, rng: random.Random) -> int:
         admin, source = self._target.admin, self._source()
         if role == "coordinator":
-            return await admin.coordinator(source, self._group)
+            return await admin.coordinator(source, self.group)
         if role == "share-group-coordinator":
             return await admin.coordinator(source, self.share_group)
         if role == "share-coordinator":

@@ -79,8 +79,7 @@ class ChaosRun:
         if scenario.transactions is not None:
             self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
         self._shares = ShareClients(scenario, target, topic, self.recorder) if scenario.shares else None
-        group = (scenario.app and scenario.app.group) or f"{topic}-group-1"
-        self.observer = ClusterObserver(target, topic, group, self.recorder)
+        self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
         self.observer.input_topic = scenario.service.topics[0] if scenario.service else ""
         self.observer.hosts = scenario.hosts if isinstance(target, OwnedTarget) else []
         self._restores: RestoreCheck | None = None
@@ -186,6 +185,8 @@ class ChaosRun:
     async def _start_clients(self, tasks: asyncio.TaskGroup) -> None:
         if self._app is not None:
             await self._app.start_app(tasks, self.scenario.workload.partitions, min(REPLICAS, len(self._target.ids)))
+        if self.service is not None and self.service.group:
+            self.observer.group = self.service.group
         await self.clients.start_clients(tasks, START_TIMEOUT_S)
         self.observer.other_topics = [*self._retry_logs(), *(self._app.topics if self._app else ())]
         if self._transactions is not None:

@@ -37,6 +37,8 @@ Ending = Literal["commit", "abort", "timeout", "zombie", "kill", "abandon"]
 """What a processor plans to do with a transaction; docs/reference/chaos.md describes each."""
 ShareAction = Literal["acknowledge", "renew", "expire", "close", "kill"]
 """What a share consumer does with the records of a response; docs/reference/chaos.md describes each."""
+FaultMoment = Literal["after a commit", "before a commit", "during work"]
+"""When a fault of a service does the most harm; `apps/backlog.py` explains each."""
 StorageTopic = Literal["compacted", "trimmed", "tiered", "chained"]
 ReplicaDamage = Literal["flip", "zero", "lose-tail", "lose-segment", "lose-folder", "roll-back"]
 _PLAIN_ROLES = (
@@ -178,7 +180,7 @@ class AppWorkload(_Section, frozen=True):
     longest_pause_seconds: Seconds | None = None
     """The longest time in which inputs may wait while none of their partition gets its result."""
     group: str = ""
-    """The service's consumer group. Its committed offsets tell a lost record from one that still waits."""
+    """The service's consumer group. By default, it is the only one that reads the first topic."""
     session_timeout_seconds: Annotated[float, Meta(gt=0, le=3600)] = 45
     """How long the cluster waits for a silent instance. A pause or a cut of an instance lasts longer."""
     delivery_timeout_seconds: Annotated[float, Meta(gt=0, le=3600)] | None = None

@@ -7,8 +7,9 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any
 
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException
 from confluent_kafka import TopicPartition as KafkaPartition
+from confluent_kafka.admin import AdminClient
 
 from ottla.chaos.apps.ports import Acknowledgement
 from ottla.chaos.clients.kafka import (
@@ -45,10 +46,15 @@ class KafkaAppProducer:
 class KafkaAppReader:
     """Implements AppReader."""
 
-    def __init__(self, bootstrap: str, group: str) -> None:
+    def __init__(self, bootstrap: str) -> None:
+        connection = SETTINGS | CONSUMER_CONFIG | KafkaClient(bootstrap).librdkafka_settings()
+        self._admin = AdminClient(connection)
         # The library requires a group. Without a subscription or a commit, it neither joins nor changes it.
-        settings = SETTINGS | CONSUMER_CONFIG | KafkaClient(bootstrap).librdkafka_settings()
-        settings |= {"group.id": group or "ottla-chaos", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        settings = connection | {
+            "group.id": "ottla-chaos",
+            "enable.auto.commit": False,
+            "auto.offset.reset": "earliest",
+        }
         self._consumer = Consumer(settings | {"isolation.level": "read_committed"})
         self._uncommitted = Consumer(settings | {"isolation.level": "read_uncommitted"})
         self._threads = ThreadPoolExecutor(2, "ottla chaos results")
@@ -60,6 +66,8 @@ class KafkaAppReader:
         self._threads.shutdown()
         self._consumer.close()
         self._uncommitted.close()
+        # This client has no method to close it.
+        del self._admin
 
     async def high_watermarks(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
         def look_up(partition: TopicPartition) -> int:
@@ -96,19 +104,29 @@ class KafkaAppReader:
     def position(self, partition: TopicPartition) -> int:
         return self._positions.get(partition, -1)
 
-    async def committed(self, partitions: Sequence[TopicPartition]) -> dict[int, int]:
-        asked = [KafkaPartition(*partition) for partition in partitions]
-        commits = await look_up_in_thread(self._threads, lambda: self._uncommitted.committed(asked, LOOKUP_TIMEOUT_S))
+    async def groups(self) -> list[str]:
+        def look_up() -> list[str]:
+            listing = self._admin.list_consumer_groups(request_timeout=LOOKUP_TIMEOUT_S).result()
+            if listing.errors:
+                raise KafkaException(listing.errors[0])
+            return [group.group_id for group in listing.valid]
+
+        return await look_up_in_thread(self._threads, look_up)
+
+    async def committed(self, group: str, partitions: Sequence[TopicPartition]) -> dict[int, int]:
+        asked = [ConsumerGroupTopicPartitions(group, [KafkaPartition(*partition) for partition in partitions])]
+        ask = partial(self._admin.list_consumer_group_offsets, asked, request_timeout=LOOKUP_TIMEOUT_S)
+        commits = await look_up_in_thread(self._threads, lambda: ask()[group].result().topic_partitions)
         return {commit.partition: commit.offset for commit in commits if commit.offset >= 0}
 
 
 @asynccontextmanager
-async def kafka_clients(bootstrap: str, group: str) -> AsyncIterator[tuple[KafkaAppProducer, KafkaAppReader]]:
+async def kafka_clients(bootstrap: str) -> AsyncIterator[tuple[KafkaAppProducer, KafkaAppReader]]:
     """Connect a producer and a reader."""
     setup = ClientSetup(
         "kafka", bootstrap, "", 0, producer_config=PRODUCER_SETTINGS, delivery_timeout_s=DELIVERY_TIMEOUT_S
     )
-    producer, reader = KafkaWorkloadProducer(setup), KafkaAppReader(bootstrap, group)
+    producer, reader = KafkaWorkloadProducer(setup), KafkaAppReader(bootstrap)
     await producer.connect()
     try:
         yield KafkaAppProducer(producer), reader

@@ -38,6 +38,10 @@ class AppReader(Protocol):
         """Return the offset behind all that the polls have returned or skipped, or a negative number before that."""
         ...
 
-    async def committed(self, partitions: Sequence[TopicPartition]) -> dict[int, int]:
-        """Return the offsets of the service's group, for those partitions of one topic that have one."""
+    async def groups(self) -> list[str]:
+        """Return the names of the cluster's groups."""
+        ...
+
+    async def committed(self, group: str, partitions: Sequence[TopicPartition]) -> dict[int, int]:
+        """Return the offsets of a group, for those partitions of one topic that have one."""
         ...

@@ -36,8 +36,8 @@ async def _position_of(delivery: Delivery) -> tuple[int, int]:
 class SdkAppReader:
     """Implements AppReader."""
 
-    def __init__(self, consumer: Consumer, uncommitted: Consumer, admin: Admin, group: str) -> None:
-        self._consumer, self._uncommitted, self._admin, self._group = consumer, uncommitted, admin, group
+    def __init__(self, consumer: Consumer, uncommitted: Consumer, admin: Admin) -> None:
+        self._consumer, self._uncommitted, self._admin = consumer, uncommitted, admin
 
     async def high_watermarks(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
         ends = await self._uncommitted.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
@@ -55,19 +55,22 @@ class SdkAppReader:
         position = self._consumer.position(partition)
         return -1 if position is None else position
 
-    async def committed(self, partitions: Sequence[TopicPartition]) -> dict[int, int]:
-        offsets = await self._admin.group_offsets(self._group, partitions)
+    async def groups(self) -> list[str]:
+        return [group.group_id for group in await self._admin.groups()]
+
+    async def committed(self, group: str, partitions: Sequence[TopicPartition]) -> dict[int, int]:
+        offsets = await self._admin.group_offsets(group, partitions)
         return {where.partition: commit.offset for where, commit in offsets.items() if commit is not None}
 
 
 @asynccontextmanager
-async def sdk_clients(bootstrap: str, group: str) -> AsyncIterator[tuple[SdkAppProducer, SdkAppReader]]:
+async def sdk_clients(bootstrap: str) -> AsyncIterator[tuple[SdkAppProducer, SdkAppReader]]:
     """Connect a producer and a reader."""
     uncommitted = Consumer(bootstrap, isolation_level="read_uncommitted")
     async with Consumer(bootstrap) as consumer, uncommitted, Admin(bootstrap) as admin:
         producer = await Producer(bootstrap).start()
         try:
-            yield SdkAppProducer(producer), SdkAppReader(consumer, uncommitted, admin, group)
+            yield SdkAppProducer(producer), SdkAppReader(consumer, uncommitted, admin)
         finally:
             # Records are left only after an interruption, and they are promised nothing.
             with suppress(TimeoutError, UndeliveredError):

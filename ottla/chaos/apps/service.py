@@ -4,7 +4,8 @@ A test has four phases. `checkers/ledger.py` defines the terms, and decides from
 
 1. Warm-up: inputs flow until every partition has finished one. Otherwise the test ends without a fault.
 2. Faults: each waits until the service has caught up. Then bursts of inputs give it a backlog, so that the fault meets
-   records in flight. A service that is too fast for that gets a stream of inputs while the fault begins.
+   records in flight. A service that is too fast for that gets a stream of inputs while the fault begins. An aimed
+   fault instead keeps a backlog until its moment comes: see `backlog.py`.
 3. Probes: inputs continue after the last fault, until every partition has finished one of them. What was delivered
    again because of that fault has then been processed, too.
 4. Quiet period: the test notes the group's offsets, waits until no result has come for a while, and reads to the end.
@@ -19,7 +20,9 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
 
+from ottla.chaos.apps.backlog import Backlog
 from ottla.chaos.apps.commands import IdCommand
+from ottla.chaos.apps.groups import GroupSearch
 from ottla.chaos.apps.inputs import CommandInput, RecordInput
 from ottla.chaos.apps.ports import AppProducer, AppReader
 from ottla.chaos.apps.results import FIRST_IDS, CommandResults, TopicResults
@@ -31,7 +34,7 @@ from ottla.chaos.faults.injection import Injection
 from ottla.chaos.faults.processes import ProcessFault
 from ottla.chaos.history import AppFinished, AppLogged, WarningRaised
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.scenario import SESSION_MARGIN_S, ChaosScenario
+from ottla.chaos.scenario import SESSION_MARGIN_S, ChaosScenario, FaultMoment
 from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
@@ -46,6 +49,13 @@ BACKLOG_S = 0.25
 """Half of a burst must be left in each partition after this time, so that the rest outlasts the start of a fault."""
 STREAM_STEP, STREAM_START_S, STREAM_S = 10, 10.0, 1.5
 """A stream has so many inputs in each step, may need so long until the first are accepted, and then lasts so long."""
+MOMENT_WAIT_S: dict[FaultMoment, float] = {"after a commit": 18.0, "before a commit": 8.0, "during work": 8.0}
+"""The backlog grows for up to six seconds. The first limit then leaves time for two commits."""
+USUAL_OBSTACLES: dict[FaultMoment, str] = {
+    "after a commit": "the group made no commit while it had a backlog",
+    "before a commit": "no result appeared ahead of its commit, as is normal with transactions",
+    "during work": "the service had either no backlog or no results",
+}
 DELAY_FACTOR = 1.5
 """A missing result gets so much more time than the slowest one has needed."""
 WATCH_EVERY_S = 1.0
@@ -75,6 +85,8 @@ class ServiceUnderTest:
         assert app.results is not None
         self._app, self._target, self.instances, self._recorder = app, target, instances, recorder
         self._results = app.results
+        self.group = app.group
+        """The scenario's group, or the one that was found after the warm-up, or empty."""
         self._first_id = random.Random(run).choice(FIRST_IDS)
         self._timeout_s = scenario.guarantees.recovery_seconds + app.session_timeout_seconds
         dead_letters = app.dead_letters if isinstance(app.dead_letters, str) else app.dead_letters.topic
@@ -85,7 +97,7 @@ class ServiceUnderTest:
         self._query = None
         if app.results.command:
             self._query = CommandResults(app.results, IdCommand("results", app.results.service, instances), recorder)
-        self._burst = FIRST_BURST
+        self._burst, self._backlog_began = FIRST_BURST, 0.0
         self._victims: list[str] = []
         """The instances in the order of their next faults."""
         self._has_fault = asyncio.Lock()
@@ -124,6 +136,12 @@ class ServiceUnderTest:
         await connected.wait()
         if not await self._catch_up(PROBES_MIN):
             raise ChaosError(f"the warm-up has failed after {self._timeout_s:g} s: {await self._obstacle()}")
+        if self._app.input is None:
+            search = GroupSearch(self._reader, self._app.topics[0], self.ledger.inputs.values(), self._recorder)
+            if self.group:
+                await search.check_group(self.group)
+            else:
+                self.group = await search.find_group()
         self._is_ready = True
         if idle := self._idle_instances():
             self._warn(
@@ -151,10 +169,10 @@ class ServiceUnderTest:
 
     def _connect(self) -> AbstractAsyncContextManager[tuple[AppProducer, AppReader]]:
         if self._target.grpc:
-            return sdk_clients(self._target.grpc, self._app.group)
+            return sdk_clients(self._target.grpc)
         from ottla.chaos.apps.kafka import kafka_clients
 
-        return kafka_clients(self._target.kafka, self._app.group)
+        return kafka_clients(self._target.kafka)
 
     async def _run(self, connected: asyncio.Event) -> None:
         app, recorder = self._app, self._recorder
@@ -240,6 +258,43 @@ class ServiceUnderTest:
             self._warn(f"The service had not recovered after {self._timeout_s:g} s, so no further fault was injected.")
         return not self._has_stalled
 
+    async def wait_for_moment(self, moment: FaultMoment) -> bool:
+        obstacle = "the service's group is unknown"
+        if self.group or moment == "during work":
+            try:
+                if await self._keep_backlog_until(moment):
+                    return True
+                obstacle = f"for {MOMENT_WAIT_S[moment]:g} s, {USUAL_OBSTACLES[moment]}"
+            except ClientError as error:
+                obstacle = f"the offsets of {self.group} were not read: {error}"
+        self._warn(f"At {self._recorder.now():.0f} s, a fault could not be timed to come {moment}: {obstacle}.")
+        return False
+
+    async def _keep_backlog_until(self, moment: FaultMoment) -> bool:
+        committed = await self._committed()
+        self._backlog_began = self._recorder.now()
+        while self._recorder.now() < self._backlog_began + MOMENT_WAIT_S[moment]:
+            before = self._backlog()
+            await self._input.send_burst(before.missing_inputs(self._input.unanswered))
+            earlier, committed = committed, await self._committed()
+            backlog = self._backlog()
+            if moment == "during work" and backlog.is_at_work():
+                return True
+            if moment == "after a commit" and backlog.is_after_commit(earlier, committed):
+                return True
+            if moment == "before a commit" and before.is_before_commit(committed):
+                return True
+            await self._look_again(LOOK_EVERY_S)
+        return False
+
+    def _backlog(self) -> Backlog:
+        return Backlog(self.ledger, self._backlog_began, self._recorder.now())
+
+    async def _committed(self) -> dict[int, int]:
+        if not self.group or self._app.input:
+            return {}
+        return await self._reader.committed(self.group, self._partitions[self._app.topics[0]])
+
     async def build_backlog(self) -> None:
         while self._burst < self._input.burst_max:
             began = self._recorder.now()
@@ -272,7 +327,9 @@ class ServiceUnderTest:
         if self._query is not None:
             await self._query.refresh()
 
-    def next_instances(self, rng: random.Random) -> tuple[str, ...]:
+    def next_instances(self, rng: random.Random, moment: FaultMoment | None) -> tuple[str, ...]:
+        if moment:
+            return self.instances.names
         # They take turns: the last one may still be starting, while the others do its work.
         names = self.instances.names
         self._victims = self._victims or rng.sample(names, len(names))
@@ -286,8 +343,10 @@ class ServiceUnderTest:
         """
         return 0 if self._app.input else max(0, len(self.instances.names) - len(self.ledger.progress_at))
 
-    async def apply_fault(self, kind: str, instances: Sequence[str], injection: Injection) -> str:
-        count = len(self.ledger.waiting) + self._input.unanswered
+    async def apply_fault(
+        self, kind: str, instances: Sequence[str], injection: Injection, moment: FaultMoment | None
+    ) -> str:
+        began, count = self._recorder.now(), len(self.ledger.waiting) + self._input.unanswered
         evidence = f"{count:,} input{' was' if count == 1 else 's were'} in flight"
         silence_s = max(injection.seconds, self._app.session_timeout_seconds + SESSION_MARGIN_S)
         async with self._has_fault:
@@ -304,9 +363,29 @@ class ServiceUnderTest:
             try:
                 await self._perform(begin, instances)
                 await injection.hold(silence_s if kind == "pause" else injection.seconds)
+                if moment:
+                    evidence += await self._confirm_moment(moment, began)
             finally:
                 await self._perform(end, instances)
             return evidence
+
+    async def _confirm_moment(self, moment: FaultMoment, killed_at: float) -> str:
+        """Return a clause for the evidence, while the instances are down. They may have been faster than the kill."""
+        await self._look_again(0)
+        backlog = self._backlog()
+        try:
+            if moment == "after a commit" and not any(
+                self._backlog_began <= sent.start <= killed_at for sent in self.ledger.waiting.values()
+            ):
+                reason = "the service had finished its backlog by then"
+            elif moment == "before a commit" and not backlog.is_before_commit(await self._committed()):
+                reason = "all results were committed by then, as is normal with transactions"
+            else:
+                return f", {moment}"
+        except ClientError as error:
+            reason = f"the offsets of {self.group} were not read: {error}"
+        self._warn(f"At {self._recorder.now():.0f} s, a kill may have missed the moment {moment}: {reason}.")
+        return ""
 
     async def fail_sends(self, injection: Injection) -> str:
         """Kill the nodes. Paused ones would later append the requests in their sockets, and so hide a loss.
@@ -346,8 +425,6 @@ class ServiceUnderTest:
         if self.ledger.probes < PROBES_MIN and not self.ledger.waiting:
             raise ChaosError(f"after the last fault, {self._input.failure or 'too few inputs were accepted'}")
         committed = await self._wait_for_quiet_period()
-        if self._app.group and not self._app.input and not committed:
-            self._warn(f"The group {self._app.group} has no offsets for {self._app.topics[0]}: check `group` in [app].")
         if self._topic_results.without_id:
             self._warn(f"Some results were ignored: {self._topic_results.without_id}.")
         self._recorder.record(AppFinished(self._recorder.now(), committed=committed))
@@ -364,9 +441,7 @@ class ServiceUnderTest:
             return progress_at() <= since and bool(self.ledger.waiting or app.promise == "exactly-once")
 
         while True:
-            since, committed = recorder.now(), {}
-            if app.group and not app.input:
-                committed = await self._reader.committed(self._partitions[app.topics[0]])
+            since, committed = recorder.now(), await self._committed()
             # A service may commit at once, and publish its results only now and then.
             usual_delay_s = DELAY_FACTOR * self.ledger.longest_wait_s if self.ledger.waiting else 0
             await wait_while(partial(is_open, since), max(app.quiet_s, usual_delay_s), recorder)

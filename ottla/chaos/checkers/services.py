@@ -162,7 +162,9 @@ class ServiceChecker:
     def _pauses_above_limit(self) -> list[Gap]:
         limit_s = self._app.longest_pause_seconds
         end = self._history.outage_at
-        return [pause for pause in self._pauses if limit_s is not None and min(pause.end, end) - pause.start > limit_s]
+        # After a fault of all instances, none is left to take over, which the limit may rely on.
+        pauses = [pause for pause in self._pauses if not (pause.fault and pause.fault.moment)]
+        return [pause for pause in pauses if limit_s is not None and min(pause.end, end) - pause.start > limit_s]
 
     def _long_pauses(self) -> Iterator[Anomaly]:
         limit_s = self._app.longest_pause_seconds or 0

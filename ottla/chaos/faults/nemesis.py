@@ -16,7 +16,7 @@ from ottla.chaos.faults.plan import PlannedFault
 from ottla.chaos.history import FaultInjected, RunAborted, ViolationObserved, WarningRaised
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.scenario import APP_ROLE, BASELINE_S, ChaosScenario
+from ottla.chaos.scenario import APP_ROLE, BASELINE_S, ChaosScenario, FaultMoment
 from ottla.chaos.targets.ports import ChaosTarget
 from ottla.common.concurrency import wait_for_futures
 
@@ -30,15 +30,21 @@ class TestedService(Protocol):
         """Wait until the service has caught up since the last fault. Returns False if it has stalled."""
         ...
 
+    async def wait_for_moment(self, moment: FaultMoment) -> bool:
+        """Keep the service busy, and return at that moment. Returns False, with a warning, if it was not observed."""
+        ...
+
     async def build_backlog(self) -> None:
         """Return at a moment at which the service has records in flight."""
         ...
 
-    def next_instances(self, rng: random.Random) -> tuple[str, ...]:
+    def next_instances(self, rng: random.Random, moment: FaultMoment | None) -> tuple[str, ...]:
         """Choose the instances for the next fault."""
         ...
 
-    async def apply_fault(self, kind: str, instances: Sequence[str], injection: Injection) -> str:
+    async def apply_fault(
+        self, kind: str, instances: Sequence[str], injection: Injection, moment: FaultMoment | None
+    ) -> str:
         """Do to instances what `FaultKind.apply_fault` does to nodes."""
         ...
 
@@ -125,9 +131,7 @@ class Nemesis:
             if self._recorder.now() > began + self._scenario.seconds and is_optional:
                 is_over = True
                 continue
-            if self._service is not None:
-                await self._service.build_backlog()
-            self._start_fault(number, fault, nodes, rng)
+            self._start_fault(number, await self._aim(fault), nodes, rng)
             if fault.extends_test:
                 if not await self._wait_for_recovery():
                     return
@@ -149,6 +153,13 @@ class Nemesis:
         changes = KINDS[fault.kind].changes
         if changes and any(KINDS[kind].changes == changes for kind in self._observer.faulty.values()):
             await self._wait_for_active()
+
+    async def _aim(self, fault: PlannedFault) -> PlannedFault:
+        """Wait until the fault would meet a service at work. Returns it without its moment if that has not come."""
+        if self._service is None or (fault.moment and await self._service.wait_for_moment(fault.moment)):
+            return fault
+        await self._service.build_backlog()
+        return fault._replace(moment=None)
 
     def _start_fault(self, number: int, fault: PlannedFault, nodes: tuple[int, ...], rng: random.Random) -> None:
         files = fault.files or "*"
@@ -213,10 +224,12 @@ class Nemesis:
     async def _inject(self, fault: PlannedFault, injection: Injection) -> None:
         recorder, start, evidence = self._recorder, self._recorder.now(), ""
         command_s = 0.0
-        instances = self._service.next_instances(injection.rng) if self._service and fault.role == APP_ROLE else ()
+        instances: tuple[str, ...] = ()
+        if self._service is not None and fault.role == APP_ROLE:
+            instances = self._service.next_instances(injection.rng, fault.moment)
         try:
             if self._service is not None and instances:
-                evidence = await self._service.apply_fault(fault.kind, instances, injection)
+                evidence = await self._service.apply_fault(fault.kind, instances, injection, fault.moment)
             elif self._service is not None and fault.fails_sends:
                 evidence = await self._service.fail_sends(injection)
             else:
@@ -247,6 +260,7 @@ class Nemesis:
                     instances,
                     command_s,
                     fails_sends=fault.fails_sends,
+                    moment=fault.moment,
                 )
             )
             if KINDS[fault.kind].occupies_nodes:

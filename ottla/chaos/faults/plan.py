@@ -1,5 +1,6 @@
 """Turns the fault rules of a scenario into a schedule. The same seed gives the same schedule on every cluster."""
 
+import itertools
 import random
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -10,13 +11,27 @@ from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.membership import LoseMajority
 from ottla.chaos.faults.outages import OffAfterOutage
 from ottla.chaos.faults.replicas import DamageReplica
-from ottla.chaos.scenario import APP_FAULTS, APP_ROLE, SESSION_MARGIN_S, ChaosScenario, FaultRule, ReplicaDamage
+from ottla.chaos.scenario import (
+    APP_FAULTS,
+    APP_ROLE,
+    SESSION_MARGIN_S,
+    AppWorkload,
+    ChaosScenario,
+    FaultMoment,
+    FaultRule,
+    ReplicaDamage,
+)
 
 FIRST_AT_S = 2.0
 FAILOVER_SHARE = 0.25
 """A failover is expected to take this share of the allowed downtime."""
 CATCH_UP_S = 4.0
 """The expected time in which a service recovers from a fault and gets the backlog for the next."""
+MOMENTS: dict[str, tuple[FaultMoment | None, ...]] = {
+    "kill": ("after a commit", "before a commit", None),
+    "restart": ("during work", None),
+}
+"""The faults of a service take these in turn. Without a moment they hit one instance, so that the others take over."""
 
 
 class PlannedFault(NamedTuple):
@@ -36,6 +51,8 @@ class PlannedFault(NamedTuple):
     """The fault belongs to the full round that a service needs to pass, so it runs even if the time is over."""
     fails_sends: bool = False
     """This is the outage that lasts longer than the service's delivery timeout."""
+    moment: FaultMoment | None = None
+    """The moment that a fault of the service waits for."""
 
     @property
     def is_exclusive(self) -> bool:
@@ -109,12 +126,31 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         plan.append(planned(at, *remaining.pop(), is_repeat=len(plan) >= round_end))
         at += rng.expovariate(1 / scenario.fault_every) if scenario.overlap else scenario.fault_every
     plan = sorted((each for each in plan if each.at < scenario.seconds or each.is_required), key=lambda each: each[:5])
+    plan = _with_moments(_with_moments(plan, "kill", scenario.service), "restart", scenario.service)
     if scenario.service and scenario.service.outage_s:
         # It comes last, because a later fault could make the group deliver the dropped records again.
         at = max(scenario.seconds, plan[-1].at)
         outage = FaultRule(("kill",), seconds=scenario.service.outage_s, at=at)
         plan.append(planned(at, outage, "kill", "all")._replace(fails_sends=True))
     return plan
+
+
+def _with_moments(plan: list[PlannedFault], kind: str, app: AppWorkload | None) -> list[PlannedFault]:
+    """Give a service's faults of one kind their moments, and repeat the first until the round has enough of them."""
+
+    def matches(fault: PlannedFault) -> bool:
+        return (fault.kind, fault.role) == (kind, APP_ROLE)
+
+    required = [index for index, fault in enumerate(plan) if matches(fault) and fault.is_required]
+    if app is None or app.input or not required:
+        return plan
+    # A third kill can cost a session timeout. Only the limit for waits needs it, which does not apply to aimed faults.
+    count, first = 2 if app.longest_pause_seconds is None else len(MOMENTS[kind]), required[0]
+    plan = plan[:first] + [plan[first]] * (count - len(required)) + plan[first:]
+    indexes = [index for index, fault in enumerate(plan) if matches(fault)]
+    indexes.sort(key=lambda index: not plan[index].is_required)
+    moments = dict(zip(indexes, itertools.cycle(MOMENTS[kind])))
+    return [fault._replace(moment=moments.get(index, fault.moment)) for index, fault in enumerate(plan)]
 
 
 def expected_seconds(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> float:

@@ -8,7 +8,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from ottla.chaos.history import FaultInjected, RunAborted
+from ottla.chaos.history import FaultInjected, RunAborted, WarningRaised
 from ottla.chaos.run import ChaosRun
 from ottla.cli.rich_console import Console
 
@@ -28,6 +28,9 @@ async def show_progress(run: ChaosRun) -> None:
             for event in new:
                 if isinstance(event, FaultInjected):
                     console.print(Text(f"{event}: {event.evidence or 'NO EFFECT'}"), soft_wrap=True)
+                elif isinstance(event, WarningRaised) and run.service is not None:
+                    # A round takes minutes, which a user with a wrong scenario need not wait for.
+                    console.print(Text(event.text, "yellow"), soft_wrap=True)
                 elif isinstance(event, RunAborted):
                     console.print(Text(event.reason, "red"), soft_wrap=True)
             if console.is_terminal:

@@ -42,6 +42,7 @@ def confirm_faults(
             lines.append(f"  {', '.join(rule.kinds)} on {', '.join(nodes)}: {length}")
         if instances is not None and APP_ROLE in rule.roles:
             lines.append(f"  {', '.join(rule.kinds)} on {' or '.join(instances.names)}")
+    lines += (f"  {fault.kind} on all instances at once: {fault.moment}" for fault in plan if fault.moment)
     if plan and plan[-1].fails_sends:
         lines.append(f"  kill on ALL NODES at once: for {plan[-1].seconds:g} s at the end, to make sends fail")
     if scenario.overlap:

@@ -138,8 +138,8 @@ def test_a_scenario_with_a_service_is_printed_as_it_is_read() -> None:
 def test_the_kill_of_the_service_comes_first() -> None:
     text = SERVICE.replace('["app"]', '["leader", "app", "controller"]').replace('["kill"]', '["pause", "kill"]')
     for seed in range(20):
-        first, second, *_ = plan_faults(parse_scenario(text), seed)
-        assert [(first.kind, first.role), (second.kind, second.role)] == [("kill", "app"), ("pause", "app")]
+        plan = plan_faults(parse_scenario(text), seed)
+        assert [(fault.kind, fault.role) for fault in plan[:3]] == [("kill", "app"), ("kill", "app"), ("pause", "app")]
 
 
 def test_a_topic_is_not_blamed_for_a_loss_at_a_kill_of_the_service() -> None:

@@ -84,11 +84,7 @@ class ImpatientBilling(Billing):
 @pytest.mark.level("ci")
 @pytest.mark.parametrize(
     ("retries", "outage", "anomalies"),
-    [
-        (False, OUTAGE, {"unhandled"}),
-        (True, OUTAGE, set()),
-        (False, "", set()),
-    ],
+    [(False, OUTAGE, {"unhandled"}), (True, OUTAGE, set()), (False, "", set())],
     ids=["ignores", "retries", "no outage"],
 )
 def test_only_the_outage_shows_an_ignored_send_error(
@@ -106,7 +102,7 @@ def test_only_the_outage_shows_an_ignored_send_error(
     verdict = judge_history(events)
     assert verdict.result == ("fail" if anomalies else "pass"), verdict.explanation
     assert {anomaly.name for anomaly in verdict.anomalies} == anomalies
-    assert [fault.role for fault in verdict.faults] == ["app", "leader", *["all"] * bool(outage)]
+    assert [fault.role for fault in verdict.faults] == ["app", "app", "leader", *["all"] * bool(outage)]
     assert bool(billing.failed_sends) == bool(outage)
     assert any("Failed sends are not tested" in warning for warning in verdict.warnings) == (not outage)
     if outage:
@@ -161,7 +157,7 @@ def test_the_plan_shows_the_outage_and_the_duration(session_s: int, capsys: pyte
     confirm_faults(scenario, hooks("kill", "stop", "start"), None, yes=True)
     plan = capsys.readouterr().err
     assert "ALL NODES at once: for 8 s" in plan
-    assert "Expected duration: about 26 s" in plan
+    assert "Expected duration: about 32 s" in plan
     assert ("session timeout at least 23 s" in plan) == (session_s == 6)
 
 

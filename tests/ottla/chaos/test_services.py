@@ -181,6 +181,39 @@ def test_a_mistake_is_found(mistake: Mistake, keys: str, anomaly: str) -> None:
     assert (verdict.result, {anomaly.name for anomaly in verdict.anomalies}) == ("fail", {anomaly}), verdict.explanation
 
 
+class AutoCommitting(Billing):
+    """Commits all that it has polled, every five seconds. Only its first instance has partitions."""
+
+    names = ("instance-1", "standby")
+
+    async def _poll(self, consumer: Consumer, queue: asyncio.Queue[ConsumerRecord], _producer: Producer) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            due = loop.time() + 5
+            while loop.time() < due:
+                for record in await consumer.poll(0.1):
+                    queue.put_nowait(record)
+            await consumer.commit()
+
+
+def test_aimed_kills_find_the_losses_and_duplicates_of_auto_commit_without_a_named_group() -> None:
+    verdict = verdict_on(AutoCommitting(), RECORDS + TO_TOPIC + 'promise = "exactly-once"')
+    found = {(anomaly.name, anomaly.fault and anomaly.fault.moment) for anomaly in verdict.anomalies}
+    assert found >= {("unhandled", "after a commit"), ("duplicate-effect", "before a commit")}
+
+
+def test_a_kill_whose_moment_does_not_come_follows_a_burst_with_a_warning() -> None:
+    verdict = verdict_on(Billing("commits first"), RECORDS + TO_TOPIC)
+    assert [fault.moment for fault in verdict.faults if fault.instances] == ["after a commit", None]
+    assert "could not be timed to come before a commit" in " ".join(verdict.warnings)
+
+
+def test_a_group_that_does_not_exist_ends_the_test_before_any_fault() -> None:
+    verdict = verdict_on(Billing(), RECORDS + TO_TOPIC + 'group = "invoicing"')
+    assert (verdict.result, verdict.faults) == ("inconclusive", [])
+    assert "only the group billing reads orders" in verdict.explanation
+
+
 @NIGHTLY
 def test_bursts_grow_until_a_fast_service_has_a_backlog() -> None:
     verdict = verdict_on(Billing("commits first", work_s=0.005), RECORDS + TO_TOPIC)
@@ -222,7 +255,7 @@ def test_a_fault_does_not_hit_only_an_instance_without_a_partition() -> None:
     billing = Billing("commits first")
     billing.names = ("instance-1", "idle-1", "idle-2")
     verdict = verdict_on(billing, RECORDS + TO_TOPIC + "keys = 1")
-    assert "just before `idle-1` and `idle-2` and `instance-1` were killed" in verdict.explanation
+    assert {len(fault.instances) for fault in verdict.faults if fault.role == "app" and not fault.moment} == {3}
 
 
 def test_a_service_that_is_faster_than_any_burst_gets_a_stream(monkeypatch: pytest.MonkeyPatch) -> None:
