@@ -144,16 +144,17 @@ def test_a_rolling_upgrade_starts_each_node_with_its_hook(cluster: LocalCluster,
 def test_a_service_with_transactions_passes_with_the_kafka_protocol_alone(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
+    shipping = Path(__file__).parents[3] / "examples/chaos/shipping/shipping.py"
     (tmp_path / "test.toml").write_text(f"""
         seconds = 4
         faults = [{{ kinds = ["kill"], roles = ["app"] }}]
         [app]
-        command = "cd {tmp_path} && {sys.executable} {Path(__file__).with_name("transactional_billing.py")}"
-        group = "billing"
+        command = "cd {tmp_path} && touch $$.pid && SESSION_SECONDS=6 exec {sys.executable} {shipping} --transactions"
+        topics = ["parcels"]
         session_timeout_seconds = 6
         value = "$id"
-        results = {{ topic = "invoices", header = "order" }}
-        dead_letters = "orders.DLT"
+        results = {{ topic = "shipments", regex = ".+" }}
+        dead_letters = "parcels.DLT"
         promise = "exactly-once"
         ordered = true
     """)
@@ -165,5 +166,5 @@ def test_a_service_with_transactions_passes_with_the_kafka_protocol_alone(
     states = subprocess.run(["ps", "-o", "state=", "-p", ",".join(pids)], capture_output=True, text=True, check=False)
     assert set(states.stdout.split()) <= {"Z"}
     with Admin(cluster.bootstrap) as admin:
-        for topic in ("orders", "invoices", "orders.DLT"):
+        for topic in ("parcels", "shipments", "parcels.DLT"):
             admin.delete_topic(topic)
