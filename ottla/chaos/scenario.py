@@ -18,8 +18,8 @@ ADAPTATION_S = 10.0
 """So long after the start of a lasting fault, the service must be normal again."""
 LASTING_MIN_S = ADAPTATION_S + 4
 QUIET_MIN_S = 10.0
-COMMAND_PAUSE_MIN_S = 5.0
-"""The command for results runs about once a second, which is too rarely to measure shorter pauses."""
+COMMAND_WAIT_MIN_S = 5.0
+"""The command for results runs about once a second, which is too rarely to measure shorter waits."""
 SESSION_MARGIN_S = 3.0
 """A pause exceeds the session timeout by this time, in which the group rebalances."""
 DELIVERY_MARGIN_S = 5.0
@@ -258,8 +258,10 @@ class AppWorkload(_Section, frozen=True):
             raise ValueError(
                 f"with key = {self.key!r}, no two records have the same key: remove `ordered`, or use $key"
             )
-        if results.command and (self.longest_pause_seconds or COMMAND_PAUSE_MIN_S) < COMMAND_PAUSE_MIN_S:
-            raise ValueError(f"a command cannot show pauses below {COMMAND_PAUSE_MIN_S:g} s: raise the limit")
+        if results.command and (self.longest_pause_seconds or COMMAND_WAIT_MIN_S) < COMMAND_WAIT_MIN_S:
+            raise ValueError(
+                f"a command cannot measure waits below {COMMAND_WAIT_MIN_S:g} s: raise `longest_pause_seconds`"
+            )
 
 
 class TransactionWorkload(_Section, frozen=True):

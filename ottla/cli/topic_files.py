@@ -110,7 +110,7 @@ def _confirmed(shown: "Plan") -> "Select":
     risky = {difference for difference in shown.differences if difference.risk}
     try:
         is_confirmed = not risky or typer.confirm(
-            f"Make all changes, including the {len(risky)} marked with !?", err=True
+            f"Make all changes, including the {len(risky)} marked as risky (!)?", err=True
         )
     except typer.Abort as abort:
         if not isinstance(abort.__context__, EOFError):

@@ -36,6 +36,7 @@ from ottla.chaos.history import AppFinished, AppLogged, WarningRaised
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import SESSION_MARGIN_S, ChaosScenario, FaultMoment
 from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
+from ottla.chaos.wording import counted
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
 from ottla.common.concurrency import run_to_their_ends, wait_for_futures
@@ -124,7 +125,7 @@ class ServiceUnderTest:
 
     def progress(self) -> str:
         """Return a line for the display."""
-        return f"service: {len(self.ledger.inputs):,} inputs, of which {len(self.ledger.waiting):,} wait for results"
+        return f"service: {counted(len(self.ledger.inputs), 'input')}, {len(self.ledger.waiting):,} still waiting"
 
     async def start_app(self, tasks: asyncio.TaskGroup, partitions: int, replicas: int) -> None:
         """Create missing topics, start the inputs, and wait until the service works. Raises OttlaError."""
@@ -146,7 +147,7 @@ class ServiceUnderTest:
         if idle := self._idle_instances():
             self._warn(
                 f"The service has more instances than {self._app.topics[0]} has partitions with inputs, so each of its "
-                f"faults has hit {idle + 1} instances at once."
+                f"faults hit {idle + 1} instances at once."
             )
 
     async def _find_or_create(self, topic: str, partitions: int, replicas: int) -> None:
@@ -155,7 +156,7 @@ class ServiceUnderTest:
             try:
                 await admin.create_topic(topic, partitions, replicas, {})
                 self._warn(
-                    f"The topic {topic} did not exist, so the test has created it, with {partitions} partitions."
+                    f"The topic {topic} did not exist, so the test created it with {counted(partitions, 'partition')}."
                 )
             except ClientError as error:
                 if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
@@ -220,7 +221,9 @@ class ServiceUnderTest:
         if failure := next(filter(None, (*failures, self._topic_results.without_id)), ""):
             return failure
         if ledger.probes < PROBES_MIN:
-            return f"only {ledger.probes} inputs were accepted, and the test needs {PROBES_MIN}"
+            return (
+                f"only {counted(ledger.probes, 'input was', 'inputs were')} accepted, and the test needs {PROBES_MIN}"
+            )
         if ledger.results and ledger.results.keys().isdisjoint(ledger.inputs):
             return (
                 f"its results have ids such as {min(ledger.results)!r}, but its inputs such as {min(ledger.inputs)!r}"

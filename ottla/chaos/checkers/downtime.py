@@ -39,8 +39,12 @@ class Gap(msgspec.Struct, frozen=True):
         return self.end - self.start
 
     def __str__(self) -> str:
-        cause = f"after {self.fault}" if self.fault else f"from {self.start:.1f} s, when no fault was active"
-        return f"{self.seconds:.2f} s for {self.client} on partition {self.partition}, {cause}"
+        return f"{self.seconds:.2f} s for {self.client} on partition {self.partition}, {self.occasion}"
+
+    @property
+    def occasion(self) -> str:
+        """When the gap began, for the end of a sentence."""
+        return f"after {self.fault}" if self.fault else f"starting at {self.start:.1f} s, when no fault was active"
 
 
 class ClientDowntime(msgspec.Struct, frozen=True):
@@ -154,7 +158,8 @@ def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Ite
                 exceeded.append(("downtime", "read_downtime_seconds", counted_s, limits.read_downtime_seconds))
             for name, key, seconds, limit in exceeded:
                 if seconds > limit:
-                    text = f"a downtime of {gap}, exceeds the limit of {limit:g} s ({key})"
+                    text = f"{gap.client} waited {gap.seconds:.2f} s for partition {gap.partition}, {gap.occasion}"
+                    text += f"; the limit is {limit:g} s ({key})"
                     host_explains = seconds - host_delay_s(history, gap.start, gap.end) <= limit
                     yield Anomaly(name, gap.start, text, _proof(history, gap), host_explains)
         if downtime.availability < limits.availability:
@@ -181,7 +186,8 @@ def _check_acknowledgements(history: History, downtimes: Sequence[ClientDowntime
         own = (gap for gap in reported if (gap.client, gap.partition) == (send.client, send.partition))
         if start + limit_s < history.outage_at and not any(gap.start < send.time and start < gap.end for gap in own):
             wait = Gap(send.client, send.partition, start, send.time, _cause(history.faults, start, send.time))
-            text = f"a wait for an acknowledgement of {wait}, exceeds the limit of {limit_s:g} s (downtime_seconds)"
+            text = f"{wait.client} waited {wait.seconds:.2f} s for an acknowledgement from partition {wait.partition}"
+            text += f", {wait.occasion}; the limit is {limit_s:g} s (downtime_seconds)"
             host_explains = wait.seconds - host_delay_s(history, start, send.time) <= limit_s
             proof = (wait.fault, send) if wait.fault else (send,)
             late[send.client, send.partition, wait.fault].append(Anomaly("downtime", start, text, proof, host_explains))

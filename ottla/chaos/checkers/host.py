@@ -33,7 +33,10 @@ def host_warnings(history: History) -> Iterator[str]:
     samples = history.of_type(HostObserved)
     stalled = max(samples, key=lambda sample: sample.stall, default=None)
     if stalled is not None and stalled.stall >= STALL_WARNING_S:
-        yield f"The test itself could not run for {stalled.stall:.1f} s at {stalled.time:.0f} s, which adds to gaps."
+        yield (
+            f"The host was so busy that the test itself froze for {stalled.stall:.1f} s, {stalled.time:.0f} s into the "
+            f"run. Waits at that time may look longer than they were."
+        )
     load = max((sample.load for sample in samples), default=0.0)
     if load > LOAD_MAX:
-        yield f"The host's load reached {load:.1f} per core, so gaps may be longer than on an idle host."
+        yield f"The host's load reached {load:.1f} per core, so waits may be longer than on an idle host."

@@ -11,6 +11,7 @@ from ottla.chaos.checkers.downtime import AFTERMATH_S, Gap, Wait, find_gaps
 from ottla.chaos.checkers.host import host_delay_s, host_delayed_wait
 from ottla.chaos.checkers.ledger import Ledger
 from ottla.chaos.history import AppFinished, AppRecordSent, AppResultSeen, FaultInjected, History, HistoryEvent
+from ottla.chaos.wording import counted, listed
 
 CAUSES = {
     "unhandled": (
@@ -63,11 +64,14 @@ class ServiceOutcome(msgspec.Struct, frozen=True):
 
     def figures(self) -> str:
         """Return sentences about what is legal but worth knowing."""
-        text = f"Of {self.inputs:,} inputs, {sum(self.in_flight):,} were in flight at a fault"
-        text += f", {self.repeated:,} had repeated results and {self.dead_letters:,} became dead letters."
+        text = (
+            f"The test sent {counted(self.inputs, 'input')}: {counted(sum(self.in_flight), 'was', 'were')} in flight "
+            f"when a fault began, {counted(self.repeated, 'was', 'were')} processed more than once, and "
+            f"{counted(self.dead_letters, 'became a dead letter', 'became dead letters')}."
+        )
         if (pause := max(self.pauses, key=lambda pause: pause.seconds, default=None)) is not None:
-            when = f"after {_what_happened(pause.fault)}" if pause.fault else "without a fault"
-            text += f" The longest pause was {pause.seconds:.1f} s, {when}."
+            when = f"after {_what_happened(pause.fault)}" if pause.fault else "when no fault was active"
+            text += f" The longest wait for the next result was {pause.seconds:.1f} s, {when}."
         return text
 
 
@@ -92,7 +96,6 @@ class ServiceChecker:
             ledger.add(event)
         self._acknowledged = [sent for sent in ledger.inputs.values() if sent.status == "ok"]
         self._name = f"`{app.service}`" if app.service else "the service"
-        self._inputs = "requests" if app.input else f"records of `{app.topics[0]}`"
         self._pauses = list(self._measure_pauses())
         self._repeated = list(self._find_repeated())
         self._in_flight = self._count_in_flight()
@@ -194,22 +197,26 @@ class ServiceChecker:
             by_fault[violation.fault].append(violation)
         for fault, group in by_fault.items():
             first, ids = group[0], tuple(violation.sent.id for violation in group)
-            text = f"{len(ids):,} {self._inputs} {self._symptom(name)}, sent {_when(fault, [v.sent for v in group])}"
+            text = f"{self._inputs(len(ids))} {self._symptom(name)}, sent {_when(fault, [v.sent for v in group])}"
             yield Anomaly(name, first.sent.start, text, first.proof, host_explains, ids, fault)
+
+    def _inputs(self, count: int) -> str:
+        app = self._app
+        return counted(count, "request") if app.input else f"{counted(count, 'record')} of `{app.topics[0]}`"
 
     def _symptom(self, name: str) -> str:
         topic, per_input = self._results.topic, self._results.per_input
         if name == "unhandled" and per_input > 1:
             return f"had fewer than {per_input} results"
         if name == "unhandled":
-            return f"never reached `{topic}`" if topic else "never had their effect"
+            return f"never reached `{topic}`" if topic else "never took effect"
         if name == "duplicate-effect" and per_input > 1:
             return f"had more than {per_input} results"
         if name == "duplicate-effect":
-            return f"reached `{topic}` more than once" if topic else "had their effect more than once"
+            return f"reached `{topic}` more than once" if topic else "took effect more than once"
         if name == "effect-order":
             return f"reached `{topic}` before an earlier one with the same key"
-        return f"still waited at the end, because {self._name} had stalled"
+        return f"still had no result at the end, because {self._name} had stalled"
 
     def summary(self, anomalies: Sequence[Anomaly]) -> str:
         """Return two sentences about all anomalies with the name of the first: what has happened, and when."""
@@ -223,18 +230,18 @@ class ServiceChecker:
             which, inputs = "It was" if count == 1 else "The first was", inputs[:1]
         else:
             which = "All were" if len(similar) == 1 else f"{len(inputs):,} of them {'were' if inputs[1:] else 'was'}"
-        what = f"{count:,} of {len(self._acknowledged):,} {self._inputs} {self._symptom(name)}"
+        what = f"{count:,} of {self._inputs(len(self._acknowledged))} {self._symptom(name)}"
         return f"{what}. {which} sent {_when(main.fault, inputs)}."
 
     def success(self) -> str:
         """Return the beginning of a sentence about the promises that have held."""
         app = self._app
-        promises = [app.promise.replace("-", " "), *["in the order of each key"] * app.promises_order]
+        promises = [app.promise.replace("-", " "), *["in order for each key"] * app.promises_order]
         if app.longest_pause_seconds is not None:
-            promises.append(f"without a pause above {app.longest_pause_seconds:g} s")
+            promises.append(f"with no wait longer than {app.longest_pause_seconds:g} s")
         name = self._name.replace("the ", "The ", 1)
-        dead_letters = f" ({count:,} as dead letters)" if (count := self._dead_letters()) else ""
-        return f"{name} handled all {len(self._acknowledged):,} {self._inputs}{dead_letters} {', '.join(promises)}"
+        dead_letters = f" ({counted(count, 'dead letter')})" if (count := self._dead_letters()) else ""
+        return f"{name} handled all {self._inputs(len(self._acknowledged))}{dead_letters} {listed(promises)}"
 
     def _dead_letters(self) -> int:
         finished = self._ledger.finished
@@ -250,14 +257,15 @@ class ServiceChecker:
         of_service = [count for fault, count in met if fault.instances]
         if met and not any(of_service or [count for _, count in met]):
             yield (
-                f"No fault {'of the service ' * bool(of_service)}met records in flight: raise `seconds`, or "
+                f"No fault {'of the service ' * bool(of_service)}began while records were in flight: "
+                f"raise `seconds`, or "
                 f"{'use a faster command for input' if self._app.input else 'set `rate = 500` in [app]'}."
             )
         if self._app.promises_order:
             yield from self._doubts_about_order()
         for pause in self._pauses_above_limit():
             if pause.seconds - self._certain_length(pause) > LONGER_PAUSE_UNSEEN_S:
-                yield f"The pause from {pause.start:.1f} s was not measured: the command for results failed or hung."
+                yield f"The wait from {pause.start:.1f} s was not measured: the command for results failed or hung."
 
     def _doubts_about_order(self) -> Iterator[str]:
         by_key = list(self._first_results_by_key())
@@ -303,7 +311,7 @@ class ServiceChecker:
 def _what_happened(fault: FaultInjected) -> str:
     if fault.kind not in PARTICIPLES or len(fault.nodes) > 1:
         return f"the {fault}"
-    victims = " and ".join(f"`{name}`" for name in fault.instances) or f"node {fault.nodes[0]}"
+    victims = listed([f"`{name}`" for name in fault.instances]) or f"node {fault.nodes[0]}"
     return f"{victims} {'were' if fault.instances[1:] else 'was'} {PARTICIPLES[fault.kind]} at {fault.start:.1f} s"
 
 

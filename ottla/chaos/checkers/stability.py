@@ -8,6 +8,7 @@ from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S, ClientDowntime
 from ottla.chaos.checkers.host import host_delay_s
 from ottla.chaos.history import ControllerObserved, History, PartitionObserved, SendOp
+from ottla.chaos.wording import counted
 
 
 def undisturbed_rates(history: History, downtimes: Sequence[ClientDowntime]) -> dict[int, int]:
@@ -30,7 +31,7 @@ def check_throughput(history: History, rates: dict[int, int]) -> Iterator[Anomal
     minimum = history.run.scenario.guarantees.acks_per_second
     for second, count in rates.items():
         if count < minimum:
-            text = f"second {second} had {count} acknowledgements, fewer than {minimum}"
+            text = f"second {second} had {counted(count, 'acknowledgement')}, fewer than {minimum}"
             yield Anomaly("throughput", second, text, host_explains=host_delay_s(history, second, second + 1) > 0)
 
 

@@ -42,6 +42,7 @@ from ottla.chaos.history import (
     WarningRaised,
 )
 from ottla.chaos.scenario import APP_ROLE, AppWorkload, FaultRule
+from ottla.chaos.wording import counted, listed
 
 EXIT_CODES = {"pass": 0, "fail": 1, "inconclusive": 3}
 INJECTED_SHARE_MIN = 1 / 3
@@ -56,7 +57,7 @@ class Verdict(msgspec.Struct, frozen=True):
     result: Literal["pass", "fail", "inconclusive"]
     explanation: str
     weak_settings: list[str]
-    """After a pass, those that the test did not put to the test. After a failure, those that can explain it."""
+    """After a pass, those that the test did not cover. After a failure, those that can explain it."""
     warnings: list[str]
     acknowledged: int
     checks: dict[str, int | None]
@@ -93,7 +94,7 @@ def judge_history(history: History) -> Verdict:
     try:
         anomalies += check_registers(history)
     except SearchLimitError as error:
-        doubts.append(f"The search has ended: {error}.")
+        doubts.append(f"The check for linearizability gave up: {error}.")
     order = list(CHECKS)
     anomalies.sort(key=lambda anomaly: (anomaly.host_explains, order.index(anomaly.name), anomaly.time))
     counts, examples = _count_anomalies(anomalies)
@@ -106,23 +107,21 @@ def judge_history(history: History) -> Verdict:
     elif service and anomalies and anomalies[0].ids:
         result, explanation = "fail", service.summary(anomalies)
     elif anomalies:
-        more = f" ({len(anomalies):,} anomalies in all)" if len(anomalies) > 1 else ""
-        result, explanation = "fail", f"{examples[0].name}: {examples[0].text}{more}."
+        more = f" The test found {len(anomalies):,} anomalies in total." if len(anomalies) > 1 else ""
+        result, explanation = "fail", f"{examples[0].name}: {examples[0].text}.{more}"
     elif doubts:
         result, explanation = "inconclusive", doubts.pop(0)
     else:
-        through = f"{len(faults)} fault{'s' * (len(faults) != 1)}"
+        held = service.success() if service else f"Every guarantee held for {_work(history, acknowledged)}"
+        result, explanation = "pass", f"{held}, despite {counted(len(faults), 'fault')}."
         if skipped:
-            through += f"; not tested: {skipped[0] if len(skipped) == 1 else f'{len(skipped)} planned kinds of faults'}"
-        result = "pass"
-        if service:
-            explanation = f"{service.success()}, through {through}."
-        else:
-            explanation = f"Every guarantee held for {_work(history, acknowledged)} and {through}."
+            explanation += f" {counted(len(skipped), 'kind of fault was', 'kinds of faults were')} not tested."
     if skipped and not history.of_type(RunAborted):
-        warnings.append(f"These kinds of faults did not occur in time: {', '.join(skipped)}. Raise `seconds`.")
+        warnings.append(f"The test ran out of time. Raise `seconds` to also test {listed(skipped)}.")
     if unprotected := sends_during_epoch_bumps(history):
-        warnings.append(f"{len(unprotected):,} records were not checked for duplicates: librdkafka had timed out.")
+        warnings.append(
+            f"librdkafka timed out, so the check for duplicates skipped {counted(len(unprotected), 'record')}."
+        )
     warnings += _scenario_warnings(history, has_passed=result == "pass")
     checks = {name: counts.get(name, None if name in unused else 0) for name in CHECKS}
     longest = max((gap for client in downtime for gap in client.gaps), key=lambda gap: gap.seconds, default=None)
@@ -158,12 +157,12 @@ def _count_anomalies(anomalies: Sequence[Anomaly]) -> tuple[Counter[str], list[A
 
 
 def _work(history: History, acknowledged: int) -> str:
-    work = f"{acknowledged:,} acknowledged records"
+    work = [counted(acknowledged, "acknowledged record")]
     if transactions := history.of_type(TransactionOp):
-        work += f", {len(transactions):,} transactions"
+        work.append(counted(len(transactions), "transaction"))
     if deliveries := sum(len(fetch.records) for fetch in history.of_type(ShareFetchOp)):
-        work += f", {deliveries:,} deliveries to a share group"
-    return work
+        work.append(f"{counted(deliveries, 'delivery', 'deliveries')} to a share group")
+    return listed(work)
 
 
 def _observed_anomalies(history: History) -> Iterator[Anomaly]:
@@ -215,7 +214,7 @@ def _doubts_about_faults(history: History) -> Iterator[str]:
     for fault in [fault for fault in faults if not fault.evidence][:EXAMPLES_MAX]:
         yield f"The fault {fault} had no observable effect."
     for name in _skipped_kinds(history, [rule for rule in history.run.scenario.faults if rule.at is not None]):
-        yield f"The time was over before the fault {name} was injected."
+        yield f"The test ended before the fault {name} was injected."
 
 
 def _skipped_kinds(history: History, rules: Sequence[FaultRule]) -> list[str]:

@@ -9,14 +9,14 @@ from ottla.chaos.history import ClientStarted, History, TopicDescribed
 LOSSES = ("lost-write", "inconsistent-offsets", "unhandled")
 OUTAGES = ("no-failover", "downtime", "availability", "app-pause")
 REPEATS = ("duplicate", "nonmonotonic-send")
-SCENARIO = "The faults of the scenario `{}` show that."
+SCENARIO = "To test this, use the faults of the scenario `{}`."
 
 
 class _Weakness(NamedTuple):
     setting: str
     risk: str
     advice: str
-    """How to put the setting to the test."""
+    """How to test the setting, or to avoid its risk."""
     anomalies: tuple[str, ...]
     """What the setting can cause."""
     faults: tuple[str, ...] = ()
@@ -45,14 +45,14 @@ DAMAGE = ("lose-data", "flip-bit", "zero-bytes", "truncate-file", "delete-file",
 ONE_IN_SYNC = _Weakness(
     "min.insync.replicas=1",
     "while the followers are behind, damage to the leader's disk loses acknowledged records",
-    "No scenario shows that, because the test damages disks only while all replicas are in sync.",
+    "No scenario tests this, because disks are damaged only while all replicas are in sync.",
     LOSSES,
     (*DAMAGE, "damage-at-outage"),
 )
 ONE_REPLICA = _Weakness(
     "one replica",
-    "a partition stops with its node, and is lost with its disk",
-    "A kill of the leader shows the stop if `downtime_seconds` is short, and three replicas avoid both.",
+    "a partition is unavailable while its node is down, and is lost if the disk fails",
+    "Use three replicas in production.",
     (*LOSSES, *OUTAGES),
 )
 NO_SPARE = _Weakness(
@@ -78,9 +78,9 @@ def describe_weak_settings(history: History, anomalies: Collection[Anomaly]) -> 
         text = f"{weakness.setting} ({', '.join(names)}): {weakness.risk}."
         has_fault = not weakness.faults or not kinds.isdisjoint(weakness.faults)
         if not anomalies:
-            lines.append(f"Not put to the test: {text} {weakness.advice}")
+            lines.append(f"Risky setting: {text} {weakness.advice}")
         elif has_fault and not possible.isdisjoint(weakness.anomalies):
-            lines.append(f"Can explain the failure: {text}")
+            lines.append(f"This setting may have caused the failure: {text}")
     return lines
 
 

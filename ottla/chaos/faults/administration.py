@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.chaos.wording import counted
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.errors import ErrorCode
@@ -105,7 +106,7 @@ class ChangeSettings(FaultKind):
             for topic, entries in originals.items():
                 values = {entry.name: entry.value for entry in entries or () if entry.name in SETTINGS}
                 await _retry_request(injection, partial(admin.alter_topic_configs, topic, set_=values))
-        return f"{', '.join(SETTINGS)} of {len(originals)} topics were changed {SETTING_CHANGES} times"
+        return f"{', '.join(SETTINGS)} of {counted(len(originals), 'topic')} were changed {SETTING_CHANGES} times"
 
 
 class RemoveVoter(FaultKind):

@@ -8,6 +8,7 @@ from fnmatch import fnmatch
 from typing import Literal
 
 from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.chaos.wording import counted
 from ottla.storage.batch_scan import SECTOR_BYTES
 
 REPAIR_S = 15.0
@@ -37,7 +38,7 @@ class LoseData(FaultKind):
         await injection.hold()
         await injection.perform("start")
         await injection.observer.wait_until_healthy(injection.recovery_s)
-        return f"{files} files were deleted" if files else ""
+        return f"{counted(files, 'file was', 'files were')} deleted" if files else ""
 
 
 class FileDamage(LoseData):

@@ -85,7 +85,7 @@ class FailoverCheck:
                     self._report(f"{self._limit_s:g} s after node {node} failed, no other node was {role}")
                 return bool(self.outcome)
             self._replaced_at = now
-        replaced = f"other nodes led after {self._replaced_at - start:.2f} s"
+        replaced = f"other nodes took over in {self._replaced_at - start:.2f} s"
         unserved = list(self._unserved(start, max(self._replaced_at, earliest_end)))
         for name, partition, deadline in unserved:
             if now > deadline:

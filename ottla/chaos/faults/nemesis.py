@@ -239,7 +239,7 @@ class Nemesis:
             if injection.held_at and KINDS[fault.kind].can_wait_for_failover and not instances:
                 command_s = injection.held_at[0] - start
                 if evidence and injection.failover is not None and command_s >= COMMAND_NOTABLE_S:
-                    evidence += f", not counting {command_s:.2f} s for the command"
+                    evidence += f" (injecting the fault took another {command_s:.2f} s)"
         except ChaosError as error:
             recorder.record(RunAborted(recorder.now(), str(error)))
             self._interrupted.set()

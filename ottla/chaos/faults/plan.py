@@ -210,7 +210,9 @@ def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
     if role == "host" and len(scenario.hosts) == scenario.nodes:
         raise ChaosError("the role host needs nodes that share hosts: set `hosts` in [simulator] below `nodes`")
     if isinstance(KINDS[kind], LoseMajority) and scenario.nodes != 3:
-        raise ChaosError(f"{kind} would destroy all replicas of a partition on {scenario.nodes} nodes: use 3 nodes")
+        raise ChaosError(
+            f"{kind} would destroy all replicas of a partition in a cluster of {scenario.nodes}: use 3 nodes"
+        )
     processors = scenario.transactions.processors if scenario.transactions else ()
     if role.startswith("transaction-") and not set(processors) - {"publish"}:
         raise ChaosError(f"the role {role} needs a transactional id: add a grpc or kafka processor to [transactions]")

@@ -14,6 +14,7 @@ from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.chaos.wording import counted
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
@@ -248,7 +249,7 @@ async def _wait_for_repair(injection: Injection, replica: _Replica) -> str:
     while not problem and not injection.interrupted.is_set():
         remaining = await scrub_problem(injection.target.grpc)
         if missing := await replica.missing_offsets():
-            remaining = f"its files lack {len(missing)} batches, the first at offset {missing[0]}"
+            remaining = f"its files lack {counted(len(missing), 'batch', 'batches')}, the first at offset {missing[0]}"
         if not remaining:
             break
         problem = remaining if recorder.now() > deadline else ""

@@ -123,7 +123,7 @@ class ReportPage:
             victim = f"{gap.seconds:.2f} s for {gap.client} on partition {gap.partition}"
             add_element(line, "strong", "Longest downtime: ")
             link = add_element(line, "a", victim, href="#longest")
-            link.tail = ", after fault " if gap.fault else f", from {gap.start:.1f} s, when no fault was active."
+            link.tail = ", after fault " if gap.fault else f", {gap.occasion}."
             if gap.fault is not None:
                 anchor = self._anchor(gap.fault)
                 add_element(line, "a", anchor.text, href=anchor.href).tail = "."

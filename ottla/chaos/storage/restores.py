@@ -23,6 +23,7 @@ from ottla.chaos.storage.workload import StorageClients
 from ottla.chaos.storage.written_topics import Content, read_partition
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.topics import TransactionTopics
+from ottla.chaos.wording import counted
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.cluster.object_storage.keys import RestorePoint
@@ -183,7 +184,7 @@ class RestoreCheck:
         finally:
             await target.close()
         for problem in (*(event.text for event in recorder.events if isinstance(event, ViolationObserved)), *problems):
-            self._report(f"after a restore of {point.key} into {nodes} nodes, {problem}")
+            self._report(f"after a restore of {point.key} into {counted(nodes, 'node')}, {problem}")
 
     async def _problems(self, bootstrap: str, point: pb.RestorePoint) -> AsyncIterator[str]:
         history = History(self._recorder.events)

@@ -42,7 +42,7 @@ def _status(run: ChaosRun) -> Group:
     now, total = run.recorder.now(), run.expected_s
     done = 0.0 if run.ready_at is None else min(total, now - run.ready_at)
     faults = "".join(f"; node {node}: {kind}" for node, kind in run.observer.faulty.items())
-    table = Table("CLIENT", "RECORDS", "ERRORS", "LONGEST SILENCE NOW", box=None, pad_edge=False)
+    table = Table("CLIENT", "RECORDS", "ERRORS", "WAITING FOR", box=None, pad_edge=False)
     for name, progress in (run.clients.producers | run.clients.readers).items():
         silence = Text()
         if progress.last:

@@ -21,6 +21,7 @@ from ottla.chaos.report.files import HISTORY, clear_reports
 from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario import APP_ROLE, AppWorkload, ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget, ServiceInstances
+from ottla.chaos.wording import counted
 from ottla.cli.chaos.live import show_progress
 from ottla.cli.chaos.output import judge_and_report
 from ottla.cli.terminal import echo
@@ -61,15 +62,16 @@ def confirm_faults(
 
 
 def _effects_on_service(app: AppWorkload) -> Iterator[str]:
-    commands = [f"  {app.instances} instances: {app.command}"] if app.command else []
+    commands = [f"  {counted(app.instances, 'instance')}: {app.command}"] if app.command else []
     for purpose, table in (("input", app.input), ("results", app.results)):
         if table is not None and table.command:
             commands.append(f"  {purpose}{f', in {table.service}' if table.service else ''}: {table.command}")
     if commands:
         yield from ("Commands:", *commands)
     if app.input is None:
-        yield f"The test sends {app.rate:g} records a second to {app.topics[0]}, and up to thousands at each fault."
-    yield "ITS RECORDS STAY IN YOUR TOPICS AND CAUSE REAL EFFECTS, such as payments or mails."
+        yield f"The test sends {counted(app.rate, 'record')} a second to {app.topics[0]}."
+        yield "Before each fault, it may send thousands more."
+    yield "ITS RECORDS STAY IN YOUR TOPICS AND CAUSE REAL EFFECTS, such as payments or emails."
     yield "The faults affect every client of the cluster."
 
 

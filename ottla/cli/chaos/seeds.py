@@ -26,6 +26,7 @@ from ottla.chaos.report.files import HISTORY, PAGE, write_reports
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
+from ottla.chaos.wording import counted
 from ottla.cli import common
 from ottla.cli.terminal import echo
 
@@ -171,8 +172,8 @@ def report_seeds(
         )
         faults = sum(sum(result.faults.values()) for result in results)
         echo(
-            f"{worst.result.upper()}: {len(results) - len(not_passed):,} of {len(results):,} seeds passed, with "
-            f"{faults:,} faults in {virtual_s / 60:,.0f} min of cluster time "
+            f"{worst.result.upper()}: {len(results) - len(not_passed):,} of {counted(len(results), 'seed')} passed, "
+            f"with {counted(faults, 'fault')} in {virtual_s / 60:,.1f} min of cluster time "
             f"({virtual_s / cpu_s:.0f} times real time per core)."
         )
     # After a pass, the settings that only some seeds have chosen are left out.

@@ -253,7 +253,7 @@ def test_a_check_without_operations_is_not_shown_as_held() -> None:
 
 def test_a_pass_names_a_planned_fault_that_did_not_occur() -> None:
     run = RunStarted(0, ChaosScenario(faults=(FaultRule(("kill", "pause")),)), "", ())
-    assert judge_history(History([*GOOD, kill(1, 2), run])).explanation.endswith("1 fault; not tested: pause.")
+    assert judge_history(History([*GOOD, kill(1, 2), run])).explanation.endswith("1 kind of fault was not tested.")
 
 
 def test_the_history_of_a_killed_test_is_judged_without_its_last_half_line() -> None:

@@ -46,9 +46,9 @@ LEGAL = {
     ),
 }
 INCONCLUSIVE = {
-    "met records in flight": history(result(2, 2.1)),
-    "met records in flight: raise": history(result(2, 3, after=2.2), results=PAYMENTS),
-    "No fault of the service met": history(
+    "records were in flight": history(result(2, 2.1)),
+    "records were in flight: raise": history(result(2, 3, after=2.2), results=PAYMENTS),
+    "No fault of the service began": history(
         result(2, 2.1), sent(5), result(5, 7), FaultInjected(8, 6, "kill", "any", (1,), "down")
     ),
     "use a faster command": history(
@@ -112,7 +112,7 @@ def test_the_verdict_and_the_report_say_what_was_lost_and_when(tmp_path: Path) -
         (TOPIC, 'topic = "orders", key = true', "would count as results"),
         (TOPIC, 'topic = "invoices", regex = "("', "not a regular expression"),
         (f"{TOPIC} }}", 'command = "psql" }\nordered = true', "`ordered` can be checked only"),
-        (f"{TOPIC} }}", 'command = "psql" }\nlongest_pause_seconds = 1', "cannot show pauses"),
+        (f"{TOPIC} }}", 'command = "psql" }\nlongest_pause_seconds = 1', "cannot measure waits"),
         (f"results = {{ {TOPIC} }}", "", "needs `results`"),
         ('value = "$id"', 'value = "$n"', "each record needs its id"),
         ('value = "$id"', 'key = "$id"\nordered = true', "no two records have the same key"),
@@ -147,7 +147,7 @@ def test_a_topic_is_not_blamed_for_a_loss_at_a_kill_of_the_service() -> None:
     assert (verdict.result, verdict.weak_settings) == ("fail", [])
 
 
-def test_a_pause_belongs_to_a_fault_that_begins_during_it() -> None:
+def test_a_wait_belongs_to_a_fault_that_begins_during_it() -> None:
     explanation = judge_history(History(history(result(2, 9), longest_pause_seconds=6))).explanation
     assert "for 7.0 s after `billing-1` was killed at 2.5 s" in explanation
 
@@ -215,3 +215,10 @@ def test_the_verdict_says_if_a_mistake_needs_no_fault() -> None:
     repeats = result(1, 1.5, 2), result(2, 5), result(2, 6, 2), sent(3), result(3, 5), result(3, 6, 2)
     explanation = judge_history(History(history(*repeats, promise="exactly-once"))).explanation
     assert explanation.endswith("1 of them was sent from 1.0 s on, unrelated to a fault.")
+
+
+def test_a_single_record_is_in_the_singular() -> None:
+    verdict = judge_history(History(history(*PROBE)))
+    assert verdict.anomalies[0].text.startswith("1 record of `orders` never reached")
+    assert verdict.service is not None
+    assert "1 was in flight" in verdict.service.figures()

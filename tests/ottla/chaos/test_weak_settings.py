@@ -38,7 +38,7 @@ def test_a_failure_names_only_the_settings_that_can_explain_it() -> None:
     topic = TopicDescribed(0, "t", 2, {"min.insync.replicas": "2", "flush.policy": "os"})
     producer = ClientStarted(0, "producer-1-grpc-acks-1", idempotent=False)
     (line,) = judge_history(History([*SENDS, *final("0a"), topic, producer])).weak_settings
-    assert line.startswith("Can explain the failure: acks=1 (producer-1-grpc-acks-1)")
+    assert line.startswith("This setting may have caused the failure: acks=1 (producer-1-grpc-acks-1)")
 
 
 @pytest.mark.level("ci")
@@ -66,4 +66,4 @@ def test_the_simulator_prints_a_weak_default_of_the_nodes(tmp_path: Path) -> Non
     scenario = replace(load_scenario("power-loss"), faults=(), seconds=1, workload=CLIENTS)
     (tmp_path / "s.toml").write_text(scenario_text(replace(scenario, node_config={"log.flush.policy": "os"})), "utf-8")
     result = CliRunner().invoke(app, f"simulate {tmp_path}/s.toml --seed 1", catch_exceptions=False)
-    assert "Not put to the test: flush.policy=os" in result.stdout
+    assert "Risky setting: flush.policy=os" in result.stdout
