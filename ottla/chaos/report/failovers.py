@@ -98,7 +98,7 @@ class FailoverFinder:
         for protocol, gap in sorted({_protocol(gap.client): gap for gap in gaps}.items()):
             text = f"first ack {protocol}, after a gap of {gap.seconds:.2f} s on partition {gap.partition}"
             is_acknowledged = (gap.client, gap.partition, gap.end) in self._acks
-            phases.append(FailoverPhase(text, gap.start, gap.end if is_acknowledged else None, "down"))
+            phases.append(FailoverPhase(text, gap.start, gap.end if is_acknowledged else None, "waits"))
         text = f"node back ({FAULT_ENDS[fault.kind]})" if fault.kind in FAULT_ENDS else "fault ended"
         phases.append(FailoverPhase(text, fault.start, fault.time, "lasts"))
         # A replica may leave the ISR after the new controller was seen, so an earlier period does not count.

@@ -1,8 +1,9 @@
-"""Works out the bars of the time line: the states and roles of each node, and the members of each ISR."""
+"""Works out the bars of the timeline: the states and roles of each node, and the members of each ISR."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S, ClientDowntime, Gap
 from ottla.chaos.history import ControllerObserved, FaultInjected, History, PartitionObserved
 
 DOWN = ("kill", "restart", "power-cut", "lose-data", "flip-bit", "zero-bytes", "truncate-file", "delete-file")
@@ -62,13 +63,24 @@ def replica_bars(history: History, partition: int) -> dict[int, list[LaneBar]]:
     for state, end in zip(states, _ends(history, states), strict=True):
         for node in state.replicas:
             if state.leader < 0:
-                css, texts = "down", ("no leader", "none")
+                css, texts = "waits", ("no leader", "none")
             elif node == state.leader:
                 css, texts = "leads", ("leader", "L")
             else:
                 css, texts = ("up", ("in ISR", "in")) if node in state.isr else ("hurt", ("out of ISR", "out"))
             bars.setdefault(node, []).append(LaneBar(state.time, end, css, texts, f"node {node}: {texts[0]}"))
     return {node: _merged(node_bars) for node, node_bars in sorted(bars.items())}
+
+
+def wait_bars(clients: Iterable[ClientDowntime]) -> Iterator[LaneBar]:
+    """Return the periods in which at least one of the clients waited. Each is labelled with its longest wait."""
+    gaps = [gap for client in clients for gap in client.gaps if gap.seconds >= DOWNTIME_MIN_S]
+    periods: list[tuple[float, float, Gap]] = []
+    for gap in sorted(gaps, key=lambda gap: gap.start):
+        start, end, longest = periods.pop() if periods and gap.start < periods[-1][1] else (gap.start, gap.end, gap)
+        periods.append((start, max(end, gap.end), gap if gap.seconds > longest.seconds else longest))
+    for start, end, longest in periods:
+        yield LaneBar(start, end, "waits", (f"{longest.seconds:.1f} s",), str(longest))
 
 
 def _ends(history: History, events: Sequence[ControllerObserved | PartitionObserved]) -> list[float]:

@@ -1,13 +1,16 @@
-"""Explains the bars of the time line. Each state has its own pattern or brightness, so colours are not needed."""
+"""Explains the bars of the timeline. Each state has its own pattern or brightness, so colours are not needed.
+
+Red is only for anomalies and for nodes or instances that are down. Waits are normal during a fault.
+"""
 
 from xml.etree.ElementTree import Element
 
-from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S
 from ottla.chaos.report.markup import add_element
 
 LEGEND = {
     "up": "up, in the ISR, or served",
-    "down": f"down, no leader, or a client waits {DOWNTIME_MIN_S:g} s or longer",
+    "waits": "waiting, or no leader",
+    "down": "down",
     "paused": "paused",
     "partitioned": "partitioned",
     "hurt": "other fault, or out of the ISR",
@@ -15,9 +18,9 @@ LEGEND = {
     "shade": "during a fault",
 }
 PATTERNS = {
-    "paused": ("#ffbfa3", "M3 0V6"),
+    "paused": ("#c5e6ec", "M3 0V6"),
     "partitioned": ("#d9b8f0", "M0 6L6 0M-1 1L1 -1M5 7L7 5"),
-    "hurt": ("#f5c451", "M2.2 3H3.8"),
+    "hurt": ("#fbf0cf", "M2.2 3H3.8"),
 }
 """The background and the lines of a tile of 6 by 6 pixels. page.css refers to them."""
 

@@ -34,7 +34,7 @@ PHASES_WIDTH = 400
 OPEN_FAILOVERS = 10
 """So many failovers, those with the longest gaps, show their phases without a click."""
 FIRST_FAULTS = 10
-"""The other faults are folded, so that they do not push the time line away."""
+"""The other faults are folded, so that they do not push the timeline away."""
 CLIENT_NAMES = (
     "The test starts these clients itself. A consumer reads all partitions alone. group-1 is the first consumer group, "
     "and member-1.2 is its second member. A name ends with the client's kind: grpc is Ottla's Python SDK, kafka is "
@@ -81,14 +81,15 @@ class ReportPage:
         add_element(brand, "strong", "Ottla").tail = "Chaos test"
         body.append(self._main)
         self._add_verdict()
-        self._add_anomalies()
         if self._verdict.service is not None:
+            # The ids and logs of a service's anomalies would push the timeline out of sight.
+            self._add_timeline()
+            self._add_anomalies()
             self._add_service_faults(self._verdict.service)
         else:
+            self._add_anomalies()
             self._add_faults()
-        self._add_heading("Time line", "Point at a bar to see its times.")
-        add_legend(self._section, has_anomalies=bool(self._verdict.anomalies))
-        TimelineDrawing(self._section, self._history, self._verdict).draw_timeline()
+            self._add_timeline()
         self._add_checks()
         main = self._main
         if self._verdict.service is not None:
@@ -130,9 +131,14 @@ class ReportPage:
         for warning in verdict.warnings:
             add_element(header, "p", f"⚠ {warning}")
 
+    def _add_timeline(self) -> None:
+        self._add_heading("Timeline", "Point at a bar to see its times.")
+        add_legend(self._section, has_anomalies=bool(self._verdict.anomalies))
+        TimelineDrawing(self._section, self._history, self._verdict).draw_timeline()
+
     def _add_anomalies(self) -> None:
         if self._verdict.anomalies:
-            self._add_heading("Anomalies", "Each time is a link to the time line.")
+            self._add_heading("Anomalies", "Each time is a link to the timeline.")
         name = ""
         for number, anomaly in enumerate(self._verdict.anomalies, 1):
             if is_first := anomaly.name != name:
@@ -171,12 +177,12 @@ class ReportPage:
     def _add_service_faults(self, service: ServiceOutcome) -> None:
         rows = []
         for fault in self._verdict.faults:
-            during = [pause.seconds for pause in service.pauses if pause.start < fault.time and fault.start < pause.end]
+            during = [wait.seconds for wait in service.pauses if wait.start < fault.time and fault.start < wait.end]
             names = dict.fromkeys(anomaly.name for anomaly in self._verdict.anomalies if anomaly.fault == fault)
-            pause, lasted = _seconds(max(during)) if during else "none", _seconds(fault.time - fault.start)
-            rows.append((self._anchor(fault), ", ".join(names), pause, lasted, fault.evidence or "NONE"))
-        note = "In a pause, inputs of a partition waited, and none of them got its result."
-        self._add_table("Faults", note, ("fault", "anomalies", "longest pause", "lasted", "observed effect"), rows)
+            longest, lasted = _seconds(max(during)) if during else "none", _seconds(fault.time - fault.start)
+            rows.append((self._anchor(fault), ", ".join(names), longest, lasted, fault.evidence or "NONE"))
+        note = "A wait is a time in which the service had inputs from a partition to process, but produced no result."
+        self._add_table("Faults", note, ("fault", "anomalies", "longest wait", "lasted", "observed effect"), rows)
 
     def _add_faults(self) -> None:
         gaps = [gap for client in self._verdict.downtime for gap in client.gaps]
@@ -187,11 +193,11 @@ class ReportPage:
         for fault in sorted(self._verdict.faults, key=lambda fault: -_length(longest.get(fault))):
             victim: tuple[object, ...] = ("none", "", "")
             if gap := longest.get(fault):
-                bar = _CellBar(0, gap.seconds * scale, BAR_WIDTH, "down")
+                bar = _CellBar(0, gap.seconds * scale, BAR_WIDTH, "waits")
                 victim = _seconds(gap.seconds), bar, f"{gap.client}, partition {gap.partition}"
             rows.append((self._anchor(fault), *victim, _seconds(fault.time - fault.start), fault.evidence or "NONE"))
         note = (
-            "Downtime is a time in which a producer, a consumer or a consumer group waited for a partition in vain. "
+            "Downtime is how long a producer, a consumer or a consumer group had to wait for a partition. "
             "It is attributed to the latest fault before it. The longest comes first. The test starts these clients "
             "itself: group-1 is its first consumer group, for example."
         )
@@ -294,7 +300,7 @@ class ReportPage:
                 )
                 rows.append((_seconds(state.time), state.partition, ", ".join(moves), members, leader, state.epoch))
             before[state.partition] = isr
-        note = "The ISR is the set of a partition's in-sync replicas. The time line has a row for each replica."
+        note = "The ISR is the set of a partition's in-sync replicas. The timeline has a row for each replica."
         self._add_heading("ISR changes", note if rows else "The test saw no change of the in-sync replicas.")
         if rows:
             columns = "seen at", "partition", "change", "ISR", "leader", "leader epoch"

@@ -10,7 +10,8 @@ from ottla.chaos.report.markup import add_element
 
 IDS_MAX = 200
 MENTIONS_MAX = 20
-LINES_AROUND = 8
+LINES_AROUND, AROUND_S = 8, 3.0
+"""The most lines, and the longest time, that are shown on each side of a fault."""
 
 
 def add_possible_causes(parent: Element, verdict: Verdict, anomaly_name: str) -> None:
@@ -33,10 +34,14 @@ def add_ids_and_log(parent: Element, history: History, anomaly: Anomaly) -> None
         _add_lines(parent, "Log lines with these ids:" if mentions else "No log line has one of these ids.", mentions)
     time = anomaly.fault.start if anomaly.fault else anomaly.time
     for instance in history.run.instances:
-        before = [line for line in lines if line.instance == instance and line.time < time][-LINES_AROUND:]
-        after = [line for line in lines if line.instance == instance and line.time >= time][:LINES_AROUND]
-        if before or after:
+        near = [line for line in lines if line.instance == instance and abs(line.time - time) <= AROUND_S]
+        before = [line for line in near if line.time < time][-LINES_AROUND:]
+        after = [line for line in near if line.time >= time][:LINES_AROUND]
+        if near:
             _add_lines(parent, f"The log of {instance} around {time:.1f} s:", before + after)
+        else:
+            period = f"between {max(0, time - AROUND_S):.1f} s and {time + AROUND_S:.1f} s"
+            add_element(parent, "p", f"The test has no log lines from {instance} {period}.", "faint")
 
 
 def _add_lines(parent: Element, title: str, lines: list[AppLogged]) -> None:

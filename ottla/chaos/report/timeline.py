@@ -2,54 +2,71 @@
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from xml.etree.ElementTree import Element
 
-from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S, ClientDowntime
 from ottla.chaos.checkers.services import ServiceOutcome
 from ottla.chaos.checkers.verdict import Verdict
 from ottla.chaos.history import AppRecordSent, AppResultSeen, History, HostObserved, SendOp
-from ottla.chaos.report.lanes import LaneBar, controller_bars, leader_bars, replica_bars, state_bars
+from ottla.chaos.report.lanes import LaneBar, controller_bars, leader_bars, replica_bars, state_bars, wait_bars
 from ottla.chaos.report.legend import PATTERNS
 from ottla.chaos.report.markup import add_element
+from ottla.chaos.wording import counted
 
 WIDTH_MIN, WIDTH_MAX, WIDTH_PER_FAULT = 930, 60_000, 70
 LABELS_WIDTH, NOTE_WIDTH = 210, 190
 ROW, CHART, CHARACTER = 16, 70, 6.2
 BUCKET_WIDTH = 5
-PAUSE_MIN_S = 2.0
-"""Shorter pauses of a service are normal, because a command shows its results only once a second."""
+SERVICE_WAIT_MIN_S = 2.0
+"""Shorter waits for a service are normal, because a command shows its results only once a second."""
 PATTERN_WIDTH_MIN = 10
 """So much of a pattern stays visible beside the text on its bar."""
 
 
 class TimelineDrawing:
-    """Draws rows from top to bottom. The labels are a separate picture, which stays while the rest scrolls."""
+    """Draws rows from top to bottom.
+
+    The page has no scripts, so rows that can be folded need a block of their own in a `details` element. A block has
+    two pictures: the labels, which stay, and the plot, which scrolls. Faults and anomalies are behind all blocks.
+    """
 
     def __init__(self, parent: Element, history: History, verdict: Verdict) -> None:
         self._history = history
         self._verdict = verdict
         self._width = min(max(WIDTH_MIN, WIDTH_PER_FAULT * len(verdict.faults)), WIDTH_MAX)
         self._scale = self._width / max(history.end, 1.0)
-        frame = add_element(parent, "div", css="timeline")
-        self._labels = add_element(frame, "svg", width=LABELS_WIDTH)
-        self._plot = add_element(add_element(frame, "div", tabindex="0"), "svg", width=self._width)
+        self._frame = add_element(add_element(parent, "div", css="timeline", tabindex="0"), "div")
+        self._background = add_element(self._frame, "svg", css="background", width=self._width)
+        self._labels: Element
+        self._plot: Element
         self._y = 0.0
 
     def draw_timeline(self) -> None:
         """Add all rows."""
-        self._draw_axis()
-        self._draw_faults()
-        self._draw_anomalies()
-        if self._verdict.service is not None:
-            self._draw_service(self._verdict.service)
-        self._draw_nodes()
-        service = self._verdict.service
-        if service is None or any(anomaly.name not in service.possible_causes for anomaly in self._verdict.anomalies):
-            self._draw_charts()
-            self._draw_partitions()
-        self._draw_stalls()
-        self._draw_axis()
+        service, anomalies = self._verdict.service, self._verdict.anomalies
+        with self._block(self._frame):
+            self._draw_axis()
+            self._draw_faults()
+            self._draw_anomalies()
+            if service is not None:
+                self._draw_service(service)
+            self._draw_nodes()
+        if service is None or any(anomaly.name not in service.possible_causes for anomaly in anomalies):
+            with self._block(self._frame):
+                self._draw_charts()
+            for partition in sorted({client.partition for client in self._verdict.downtime}):
+                self._draw_partition(partition)
+        with self._block(self._frame):
+            self._draw_stalls()
+            self._draw_axis()
+
+    @contextmanager
+    def _block(self, parent: Element) -> Iterator[None]:
+        block = add_element(parent, "span", css="rows")
+        self._labels = add_element(block, "svg", css="labels", width=LABELS_WIDTH)
+        self._plot, self._y = add_element(block, "svg", width=self._width), 0.0
+        yield
         for svg in (self._labels, self._plot):
             svg.set("height", f"{self._y:g}")
 
@@ -82,7 +99,9 @@ class TimelineDrawing:
         for number, fault in enumerate(self._verdict.faults, 1):
             x, text = fault.start * self._scale, f"#{number} {fault.kind}"
             width = max((fault.time - fault.start) * self._scale, 1.0)
-            shade = add_element(self._plot, "rect", css="shade", id=f"fault-{number}", x=x, width=width, height="100%")
+            shade = add_element(
+                self._background, "rect", css="shade", id=f"fault-{number}", x=x, width=width, height="100%"
+            )
             add_element(shade, "title", fault)
             x = min(x, self._width - len(text) * CHARACTER)
             row = next((row for row, end in enumerate(row_ends) if end < x), len(row_ends))
@@ -95,7 +114,7 @@ class TimelineDrawing:
         for number, anomaly in enumerate(self._verdict.anomalies, 1):
             x = min(anomaly.time * self._scale, self._width - 2)
             mark = add_element(
-                self._plot, "rect", css="anomaly", id=f"anomaly-{number}", x=x, y=self._y, width=2, height="100%"
+                self._background, "rect", css="anomaly", id=f"anomaly-{number}", x=x, y=self._y, width=2, height="100%"
             )
             add_element(mark, "title", f"{anomaly.name}: {anomaly.text}")
         if self._verdict.anomalies:
@@ -108,9 +127,9 @@ class TimelineDrawing:
         for partition in sorted({sent.partition for sent in history.of_type(AppRecordSent) if sent.status == "ok"}):
             bars = [LaneBar(history.ready_at, history.end, "up", (), "results arrive")]
             bars += [
-                LaneBar(pause.start, pause.end, "down", (f"{pause.seconds:.1f} s",), "inputs wait, and none finishes")
-                for pause in service.pauses
-                if pause.partition == partition and pause.seconds >= PAUSE_MIN_S
+                LaneBar(wait.start, wait.end, "waits", (f"{wait.seconds:.1f} s",), "inputs wait, and no result arrives")
+                for wait in service.pauses
+                if wait.partition == partition and wait.seconds >= SERVICE_WAIT_MIN_S
             ]
             self._draw_row("results" if partition < 0 else f"results of partition {partition}", bars, "faint")
         per_second = Counter(int(result.time) for result in history.of_type(AppResultSeen))
@@ -157,24 +176,29 @@ class TimelineDrawing:
         add_element(self._plot, "polyline", points=line)
         self._y = bottom + 12
 
-    def _draw_partitions(self) -> None:
-        downtime = self._verdict.downtime
-        for partition in sorted({client.partition for client in downtime}):
+    def _draw_partition(self, partition: int) -> None:
+        clients = [client for client in self._verdict.downtime if client.partition == partition]
+        served = LaneBar(self._history.ready_at, self._history.end, "up", (), "all clients are served")
+        with self._block(self._frame):
+            self._y += 8
             self._draw_row(f"partition {partition}", (), "heading")
             for node, bars in replica_bars(self._history, partition).items():
                 self._draw_row(f"replica on node {node}", bars, "faint")
+        details = add_element(self._frame, "details")
+        with self._block(add_element(details, "summary")):
             self._y += 4
-            for client in (client for client in downtime if client.partition == partition):
-                self._draw_client(client)
-            self._y += 8
+            add_element(self._labels, "path", css="arrow", d=f"M1 {self._y + 3:g}l6 4l-6 4z")
+            self._draw_row(counted(len(clients), "client"), [served, *wait_bars(clients)])
+            self._mark_longest_gap(partition)
+        with self._block(details):
+            for client in clients:
+                available = served._replace(title=f"{client.availability:.2%} available")
+                self._draw_row(client.client, [available, *wait_bars([client])], "faint")
 
-    def _draw_client(self, client: ClientDowntime) -> None:
-        longest, y = self._verdict.longest_gap, self._y
-        bars = [LaneBar(self._history.ready_at, self._history.end, "up", (), f"{client.availability:.2%} available")]
-        gaps = (gap for gap in client.gaps if gap.seconds >= DOWNTIME_MIN_S)
-        bars += [LaneBar(gap.start, gap.end, "down", (f"{gap.seconds:.1f} s",), str(gap)) for gap in gaps]
-        self._draw_row(client.client, bars)
-        if longest is not None and longest in client.gaps:
+    def _mark_longest_gap(self, partition: int) -> None:
+        """Mark it in the row that was drawn last, if it belongs to this partition."""
+        longest, y = self._verdict.longest_gap, self._y - ROW
+        if longest is not None and longest.partition == partition:
             x, width = longest.start * self._scale, max(longest.seconds * self._scale, 1.0)
             add_element(self._plot, "rect", css="longest", id="longest", x=x, y=y - 1, width=width, height=ROW)
             text = f"longest downtime: {longest.seconds:.2f} s"

@@ -16,11 +16,13 @@ from ottla.chaos.history import (
     History,
     HistoryEvent,
     PartitionObserved,
+    RunStarted,
     SendOp,
 )
 from ottla.chaos.report.failovers import FailoverFinder
 from ottla.chaos.report.lanes import STATES, LaneBar, controller_bars, leader_bars, replica_bars, state_bars
 from ottla.chaos.report.page import FIRST_FAULTS, ReportPage
+from ottla.chaos.scenario import ChaosScenario
 
 
 def fault(kind: str, node: int, start: float, end: float) -> FaultInjected:
@@ -148,3 +150,21 @@ def test_the_page_has_the_colours_of_the_console() -> None:
     variables = re.findall(r"^  --.*;$", page_of(), re.MULTILINE)
     assert variables
     assert [line for line in variables if line not in console] == []
+
+
+def test_a_dead_node_is_red_and_a_wait_is_not() -> None:
+    waits = RunStarted(0, ChaosScenario(), "", (1, 2, 3)), layout(4.5, -1), layout(5, 2, 2, 3), sent("grpc", 4, 5)
+    in_legend = page_of().count('class="down"')
+    assert page_of(fault("pause", 1, 4, 6), *waits).count('class="down"') == in_legend
+    assert page_of(fault("kill", 1, 4, 6), *waits).count('class="down"') == in_legend + 1
+
+
+def test_the_clients_of_a_partition_share_a_row_that_joins_overlapping_waits() -> None:
+    page = page_of(sent("grpc", 4, 7), sent("kafka", 5, 6), sent("publish", 6.5, 8), sent("kafka", 20, 21))
+    ((summary, folded),) = re.findall(r'<details><summary><span class="rows">(.*?)</summary>(.*?)</details>', page)
+    assert ">3 clients<" in summary
+    assert re.findall(r'"waits"><title>(\S+).*?\((\S+) to (\S+)', summary) == [
+        ("3.00", "4.00", "8.00"),
+        ("1.00", "20.00", "21.00"),
+    ]
+    assert folded.count('class="waits"') == 4

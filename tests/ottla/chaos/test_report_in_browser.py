@@ -101,7 +101,11 @@ def test_a_report_opens_offline_without_errors_or_requests(tab: BrowserTab, tmp_
     assert tab.evaluate("document.querySelector('.failover rect').getBoundingClientRect().width > 0")
     assert tab.evaluate("[...document.links].filter(a => !document.querySelector(a.hash)).map(a => a.href)") == []
     fill = "name => getComputedStyle(document.querySelector('rect.' + name)).fill"
-    assert tab.evaluate(f"new Set(['up', 'down', 'paused', 'partitioned', 'hurt', 'leads'].map({fill})).size") == 6
+    states = ["up", "waits", "down", "paused", "partitioned", "hurt", "leads"]
+    assert tab.evaluate(f"new Set({states}.map({fill})).size") == len(states)
+    height = "document.querySelector('#fault-1').getBoundingClientRect().height"
+    folded = tab.evaluate(height)
+    assert tab.evaluate(f"document.querySelector('.timeline summary').click(); {height} > {folded}")
     assert tab.console_messages() == []
     assert tab.requested_urls() == [page.as_uri()]
 

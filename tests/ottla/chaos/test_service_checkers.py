@@ -91,7 +91,7 @@ def test_a_history_that_proves_nothing_is_inconclusive(reason: str) -> None:
 
 
 def test_the_verdict_and_the_report_say_what_was_lost_and_when(tmp_path: Path) -> None:
-    log: list[HistoryEvent] = [AppLogged(2.1, "billing-1", "got <order> 2"), AppLogged(9, "billing-2", "rebalanced")]
+    log: list[HistoryEvent] = [AppLogged(2.1, "billing-1", "got <order> 2"), AppLogged(4, "billing-2", "rebalanced")]
     events = History(history(sent(2, id="x"), *PROBE, *log))
     verdict = judge_history(events)
     assert verdict.explanation == (
@@ -222,3 +222,12 @@ def test_a_single_record_is_in_the_singular() -> None:
     assert verdict.anomalies[0].text.startswith("1 record of `orders` never reached")
     assert verdict.service is not None
     assert "1 was in flight" in verdict.service.figures()
+
+
+def test_the_timeline_comes_before_the_logs_which_are_from_the_time_of_the_fault(tmp_path: Path) -> None:
+    events = History(history(*PROBE, AppLogged(2.4, "billing-1", "just before"), AppLogged(40, "billing-2", "far off")))
+    write_reports(tmp_path, events, judge_history(events))
+    page = (tmp_path / PAGE).read_text(encoding="utf-8")
+    assert page.index('class="timeline"') < page.index("Ids: 2") < page.index("billing-1  just before")
+    assert "far off" not in page
+    assert "no log lines from billing-2" in page
