@@ -15,6 +15,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ERROR_MAX, AppResultSeen
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import RECORDS_MAX, AppResults
+from ottla.chaos.wording import counted
 from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord, TopicPartition
 
@@ -24,17 +25,43 @@ WITHOUT_ID_MAX = 40
 FIRST_IDS = range(10**9, 2 * 10**9)
 """A test's first id is one of these, so that all its ids have ten digits and fit a signed 32-bit integer."""
 _TEST_ID = re.compile(rb"(?<!\d)\d{10}(?!\d)")
+BINARY_ADVICE = (
+    "the test cannot decode formats such as Avro or Protobuf, so it needs the id as text in the key (`key = true`) or "
+    'in a header (`header = "NAME"`), or a `command` in `results` that prints the ids'
+)
+
+
+def _as_text(data: bytes | None) -> str | None:
+    """Return None for binary data. Protobuf is often valid UTF-8, and its first field may look like a line feed."""
+    text = (data or b"").decode(errors="surrogateescape")
+    return text if (text[:1] + re.sub("[\t\r\n]", "", text)).isprintable() else None
+
+
+def describe_missing_id(record: ConsumerRecord, place: AppResults | str) -> str:
+    """Return a clause about a record that has no id at that place. Of binary data, it shows only the size."""
+    keys = ("key", "header", "pointer", "regex") if isinstance(place, AppResults) else ()
+    setting = next((name for name in keys if getattr(place, name)), "dead_letters")
+    parts = {"key": record.key, "value": record.value}
+    if isinstance(place, AppResults) and place.header:
+        parts["header"] = dict(record.headers).get(place.header)
+    shown, advice = [], ""
+    for name, data in parts.items():
+        if (text := _as_text(data)) is None:
+            text, advice = f"{counted(len(data or b''), 'byte')} of binary data", f"; {BINARY_ADVICE}"
+        shown.append(f"{name}: {' '.join(text[:ERROR_MAX].split()) or 'none'}")
+    return f"`{setting}` finds no id in a record of {record.topic} ({', '.join(shown)}){advice}"
 
 
 def id_in(record: ConsumerRecord, place: AppResults) -> str:
     """Return the id of a result, or "" if it has none at that place."""
     if place.key or place.header:
         raw = record.key if place.key else dict(record.headers).get(place.header)
-        return (raw or b"").decode(errors="replace")[:ERROR_MAX]
-    text = (record.value or b"").decode(errors="replace")
+        return (_as_text(raw) or "")[:ERROR_MAX]
+    text = (record.value or b"").decode(errors="surrogateescape")
     if place.regex:
         match = re.search(place.regex, text)
-        return (match[min(1, match.re.groups)] or "")[:ERROR_MAX] if match else ""
+        found = (match[min(1, match.re.groups)] or "") if match else ""
+        return found[:ERROR_MAX] if found.isprintable() else ""
     # A simulation does not need the extra `ottla[chaos]`.
     from jsonpointer import resolve_pointer
 
@@ -42,7 +69,7 @@ def id_in(record: ConsumerRecord, place: AppResults) -> str:
         value = resolve_pointer(json.loads(text), place.pointer, None)
     except (ValueError, RecursionError):
         return ""
-    return str(value)[:ERROR_MAX] if isinstance(value, str | int) else ""
+    return str(value)[:ERROR_MAX] if isinstance(value, str | int) and str(value).isprintable() else ""
 
 
 def id_of_dead_letter(record: ConsumerRecord) -> str:
@@ -103,10 +130,7 @@ class TopicResults:
 
     def _note_missing_id(self, record: ConsumerRecord, place: AppResults | str) -> None:
         if not self.without_id:
-            key, value = ((part or b"")[:ERROR_MAX].decode(errors="replace") for part in (record.key, record.value))
-            keys = ("key", "header", "pointer", "regex") if isinstance(place, AppResults) else ()
-            setting = next((f"`{name}`" for name in keys if getattr(place, name)), "`dead_letters`")
-            self.without_id = f"{setting} finds no id in a record of {record.topic} (key: {key}, value: {value})"
+            self.without_id = describe_missing_id(record, place)
         self._count_without_id += record.topic == self._results.topic
         if self._count_without_id >= WITHOUT_ID_MAX and not self._counts:
             raise ChaosError(f"{self.without_id}: correct the scenario")

@@ -231,7 +231,8 @@ class ServiceUnderTest:
         if ledger.results and not ledger.finished:
             return f"no input has {self._results.per_input} results: correct `per_input`"
         what = f"input of partition {min(ledger.partitions_behind(0))}" if ledger.finished else "input"
-        return f"no {what} has a result; {await self._last_lines(self.instances.names[0])}"
+        hint = "" if ledger.finished or self._app.input else " (for Avro or Protobuf inputs, use an `input` command)"
+        return f"no {what} has a result{hint}; {await self._last_lines(self.instances.names[0])}"
 
     async def _last_lines(self, instance: str) -> str:
         lines = [line.text[:LINE_MAX] for line in await self.instances.log_lines(instance)][-LAST_LINES:]

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from ottla.chaos.apps.results import id_in, id_of_dead_letter
+from ottla.chaos.apps.results import describe_missing_id, id_in, id_of_dead_letter
 from ottla.chaos.checkers.ledger import Ledger
 from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
@@ -231,3 +231,21 @@ def test_the_timeline_comes_before_the_logs_which_are_from_the_time_of_the_fault
     assert page.index('class="timeline"') < page.index("Ids: 2") < page.index("billing-1  just before")
     assert "far off" not in page
     assert "no log lines from billing-2" in page
+
+
+@pytest.mark.parametrize("data", [b"\0\0\0\0\x01\xa4\x8b\xb0\x99\x09", b"\n\n1234567890"], ids=["avro", "protobuf"])
+@pytest.mark.parametrize(
+    "place", [AppResults("t", key=True), AppResults("t", header="id"), AppResults("t", pointer="/id")]
+)
+def test_binary_data_is_not_printed_and_the_error_says_what_works(data: bytes, place: AppResults) -> None:
+    record = ConsumerRecord("t", 0, 0, 0, data, data, (("id", data),))
+    assert id_in(record, place) == ""
+    message = describe_missing_id(record, place)
+    assert re.fullmatch(f"[ -~]*value: {len(data)} bytes of binary data[ -~]*Avro or Protobuf[ -~]*", message)
+    with_text = ConsumerRecord("t", 0, 0, 0, b"7", data, (("id", b"7"),))
+    assert id_in(with_text, place) == ("" if place.pointer else "7")
+
+
+def test_a_text_without_an_id_is_shown() -> None:
+    record = ConsumerRecord("t", 0, 0, 0, None, '{\n  "name": "Zoë"\n}'.encode(), ())
+    assert describe_missing_id(record, AppResults("t", pointer="/id")).endswith('(key: none, value: { "name": "Zoë" })')
