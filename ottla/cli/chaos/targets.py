@@ -20,7 +20,7 @@ from ottla.client.security.client_config import ENVIRONMENT_VARIABLE, default_co
 from ottla.client.security.client_settings import PROXY
 
 IN_COMPOSE_VARIABLE = "CHAOS_IN_COMPOSE"
-"""deploy/compose/chaos.yml sets it."""
+"""deploy/compose/chaos.yml sets it, and so do the compose files that users copy from the guide."""
 
 
 class ClusterOptions(NamedTuple):

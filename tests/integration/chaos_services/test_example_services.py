@@ -1,6 +1,8 @@
 """The services of examples/chaos get the right verdicts, from a test that runs in their compose project."""
 
 import json
+import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -34,12 +36,8 @@ def container_states() -> dict[str, str]:
 
 @pytest.mark.parametrize(
     ("service", "mistake", "anomalies"),
-    [
-        ("billing", "commit-first", {"unhandled"}),
-        ("payments", "not-idempotent", {"duplicate-effect"}),
-        ("billing", "none", set()),
-    ],
-    ids=["commit-first", "not-idempotent", "correct"],
+    [("payments", "not-idempotent", {"duplicate-effect"}), ("billing", "none", set())],
+    ids=["not-idempotent", "correct"],
 )
 def test_a_service_gets_its_verdict_and_keeps_its_containers(
     service: str, mistake: str, anomalies: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -55,9 +53,35 @@ def test_a_service_gets_its_verdict_and_keeps_its_containers(
             command = "chaos", "run", f"{service}.toml", "--yes", "--out", "/report"
             with_overlay("run", "--rm", "-T", "--volume", f"{tmp_path}:/report", *command, code=1 if anomalies else 0)
             verdict = json.loads((tmp_path / "verdict.json").read_bytes())
-            # After a pause or a cut, an instance that has committed first also sends its last results too late.
-            possible = {"effect-order"} if mistake == "commit-first" else set()
-            assert {anomaly["name"] for anomaly in verdict["anomalies"]} - possible == anomalies
+            assert {anomaly["name"] for anomaly in verdict["anomalies"]} == anomalies
             assert container_states() == dict.fromkeys(containers, "running")
+        finally:
+            compose("down", "--volumes", "--timeout", "0", "--remove-orphans")
+
+
+def test_the_compose_file_of_the_guide_finds_a_mistake_with_one_command(tmp_path: Path) -> None:
+    guide = (ROOT / "docs/guides/chaos-services.md").read_text(encoding="utf-8")
+    (text,) = re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL)
+    (command,) = re.findall(r"^docker compose (run .*)", guide, re.MULTILINE)
+    file, override = tmp_path / "compose.yaml", tmp_path / "override.json"
+    file.write_text(text, encoding="utf-8")
+    image = {"context": str(EXAMPLE / "billing"), "network": "host", "args": ["MAVEN_IMAGE", "JAVA_IMAGE"]}
+    billing = {"build": image, "environment": {"MISTAKE": "commit-first"}}
+    override.write_text(json.dumps({"services": {"billing": billing}}), encoding="utf-8")
+    # The guide's scenario would wait for Kafka's default session timeout again and again.
+    shutil.copy(EXAMPLE / "billing.toml", tmp_path)
+    compose = Compose(PROJECT, file=file, overrides=[override], directory=tmp_path)
+    assert b"docker.sock" not in compose("config")
+    with alone(PROJECT):
+        try:
+            # An earlier checkout may have left its image.
+            compose("build", "billing")
+            output = compose(*command.split(), "--yes", code=1)
+            assert b"never reached `invoices`" in output
+            assert b"did not exist" not in output
+            verdict = json.loads((tmp_path / "chaos-report/verdict.json").read_bytes())
+            # After a pause or a cut, an instance that has committed first also sends its last results too late.
+            assert {anomaly["name"] for anomaly in verdict["anomalies"]} - {"effect-order"} == {"unhandled"}
+            assert sorted(container_states().values()) == ["exited", "running", "running", "running"]
         finally:
             compose("down", "--volumes", "--timeout", "0", "--remove-orphans")
