@@ -21,7 +21,7 @@ METHODS: Sequence[MethodDescriptor] = [
 ]
 OFTEN = (
     "Produce", "StreamProduce", "Fetch", "StreamFetch", "ConsumerGroupHeartbeat", "CommitOffsets", "Publish",
-    "StreamPublish", "Consume", "Pull", "Acknowledge",
+    "StreamPublish", "Read", "Consume", "Pull", "Acknowledge",
 )  # fmt: skip
 SELDOM = ("DescribeCluster", "UnregisterBroker", "AddVoter", "RemoveVoter", "TransferLeadership")
 WEIGHTS = [6 if method.name in OFTEN else 1 if method.name in SELDOM else 2 for method in METHODS]

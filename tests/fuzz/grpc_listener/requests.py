@@ -20,6 +20,10 @@ FAULTS = (0, 0, 0, 0, 1, 1, 1, 1, 2, 5)
 # Mutually exclusive fields: a request keeps one alternative.
 ALTERNATIVES: Mapping[str, tuple[tuple[str, ...], ...]] = {
     "PartitionProduce": (("batches",), ("batches",), ("records",), ("records", "sequence")),
+    "ReadRequest": (
+        *((), ("start",), ("start_time",), ("start_offsets",), ("partitions",), ("cursor",), ("key",), ("key_text",)),
+        ("keepalive_ms", "max_response_bytes"),
+    ),
     "NewTopic": (("partitions", "replication_factor"), ("assignments",)),
 }
 
@@ -68,6 +72,8 @@ class Requests:
                 held[self._rng.choice(RATES)] = 1e9
             elif field.name == "priorities":
                 held[self._rng.choice(list(STEADY))] = self._rng.choice(EXTREMES[FieldDescriptor.TYPE_INT32])
+            elif field.name == "start_offsets":
+                held[self._rng.randrange(2)] = self._rng.randrange(3)
             else:
                 key, value = self._rng.choice(SETTINGS)
                 held[key] = value
@@ -88,7 +94,7 @@ class Requests:
         owner, field = self._rng.choice(places)
         held = getattr(owner, field.name)
         if _is_map(field):
-            key = self._rng.choice(EXTREMES[FieldDescriptor.TYPE_STRING])
+            key = self._rng.choice(EXTREMES[field.message_type.fields_by_name["key"].type])
             held[key] = self._rng.choice(EXTREMES[_map_value(field).type])
         elif field.is_repeated:
             self._spoil_list(held, field)
