@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from ottla.chaos.history import History
-from ottla.chaos.scenario import AppWorkload
+from ottla.chaos.scenario import APP_ROLE, AppWorkload
 
 RECONNECT_S = 15.0
 """An allowance for the start of the nodes and for a client's backoff, which is up to 10 s in librdkafka."""
@@ -16,6 +16,15 @@ def doubts_about_round(history: History) -> Iterator[str]:
     if missing:
         names = ", ".join(f"{kind} on {role}" for kind, role in missing)
         yield f"A pass needs one full round of faults, but the test did not run {names}. The warnings say why."
+
+
+def warnings_about_kills(history: History, app: AppWorkload) -> Iterator[str]:
+    """Say if the scenario has kept the test from aiming a kill at each side of a commit."""
+    kills = sum((fault.kind, fault.role) == ("kill", APP_ROLE) for fault in history.faults)
+    if kills and app.input:
+        yield "With `input`, the test cannot see commits, so its kills may have missed the moments that lose records."
+    elif kills == 1:
+        yield "The service was killed only once. It takes a second kill, just before a commit, to find duplicates."
 
 
 def warnings_about_sends(app: AppWorkload) -> Iterator[str]:

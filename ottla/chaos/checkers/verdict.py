@@ -9,7 +9,7 @@ import msgspec
 from ottla.chaos.checkers.adaptation import check_adaptation, doubts_about_adaptation
 from ottla.chaos.checkers.anomaly import CHECKS, Anomaly
 from ottla.chaos.checkers.consumers import check_consumers
-from ottla.chaos.checkers.coverage import doubts_about_round, warnings_about_sends
+from ottla.chaos.checkers.coverage import doubts_about_round, warnings_about_kills, warnings_about_sends
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
 from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
@@ -142,6 +142,7 @@ def judge_history(history: History) -> Verdict:
 
 def _scenario_warnings(history: History, *, has_passed: bool) -> Iterator[str]:
     if has_passed and history.run.scenario.service:
+        yield from warnings_about_kills(history, history.run.scenario.service)
         yield from warnings_about_sends(history.run.scenario.service)
     yield from (warning.text for warning in history.of_type(WarningRaised))
 

@@ -126,7 +126,9 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         plan.append(planned(at, *remaining.pop(), is_repeat=len(plan) >= round_end))
         at += rng.expovariate(1 / scenario.fault_every) if scenario.overlap else scenario.fault_every
     plan = sorted((each for each in plan if each.at < scenario.seconds or each.is_required), key=lambda each: each[:5])
-    plan = _with_moments(_with_moments(plan, "kill", scenario.service), "restart", scenario.service)
+    for kind in MOMENTS:
+        may_repeat = any(choice[1:] == (kind, APP_ROLE) for choice in repeated)
+        plan = _with_moments(plan, kind, scenario.service, may_repeat=may_repeat)
     if scenario.service and scenario.service.outage_s:
         # It comes last, because a later fault could make the group deliver the dropped records again.
         at = max(scenario.seconds, plan[-1].at)
@@ -135,7 +137,9 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     return plan
 
 
-def _with_moments(plan: list[PlannedFault], kind: str, app: AppWorkload | None) -> list[PlannedFault]:
+def _with_moments(
+    plan: list[PlannedFault], kind: str, app: AppWorkload | None, *, may_repeat: bool
+) -> list[PlannedFault]:
     """Give a service's faults of one kind their moments, and repeat the first until the round has enough of them."""
 
     def matches(fault: PlannedFault) -> bool:
@@ -146,7 +150,8 @@ def _with_moments(plan: list[PlannedFault], kind: str, app: AppWorkload | None) 
         return plan
     # A third kill can cost a session timeout. Only the limit for waits needs it, which does not apply to aimed faults.
     count, first = 2 if app.longest_pause_seconds is None else len(MOMENTS[kind]), required[0]
-    plan = plan[:first] + [plan[first]] * (count - len(required)) + plan[first:]
+    if may_repeat:
+        plan = plan[:first] + [plan[first]] * (count - len(required)) + plan[first:]
     indexes = [index for index, fault in enumerate(plan) if matches(fault)]
     indexes.sort(key=lambda index: not plan[index].is_required)
     moments = dict(zip(indexes, itertools.cycle(MOMENTS[kind])))

@@ -6,10 +6,11 @@ import pytest
 
 from ottla.chaos.apps.backlog import RATE_MAX, SIZE_MAX, SIZE_MIN, Backlog
 from ottla.chaos.apps.groups import GroupSearch
+from ottla.chaos.checkers.coverage import warnings_about_kills
 from ottla.chaos.checkers.ledger import Ledger
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.plan import MOMENTS, plan_faults
-from ottla.chaos.history import AppRecordSent, AppResultSeen, History, WarningRaised
+from ottla.chaos.history import AppRecordSent, AppResultSeen, FaultInjected, History, WarningRaised
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario_files import parse_scenario
 from ottla.lab.loop import simulate
@@ -19,7 +20,7 @@ from ottla.lab.loop import simulate
     ("rule", "keys", "moments"),
     [
         ("", 'value = "$id"', MOMENTS["kill"][:2]),
-        (", once = true", 'value = "$id"', MOMENTS["kill"][:2]),
+        (", once = true", 'value = "$id"', MOMENTS["kill"][:1]),
         (', at = 0 }, { kinds = ["kill"], roles = ["app"], at = 1', 'value = "$id"', MOMENTS["kill"][:2]),
         ("", 'value = "$id"\nlongest_pause_seconds = 9', MOMENTS["kill"]),
         ("", 'input = { command = "order" }', (None,)),
@@ -29,6 +30,9 @@ def test_a_round_has_both_aimed_kills(rule: str, keys: str, moments: tuple[str |
     text = f'faults = [{{ kinds = ["kill"], roles = ["app"]{rule} }}]\n'
     scenario = parse_scenario(f'{text}[app]\ncommand = "a"\nresults = {{ command = "b" }}\n{keys}', seed=1)
     assert tuple(fault.moment for fault in plan_faults(scenario, 1) if fault.is_required) == moments
+    history = History(FaultInjected(2, 1, "kill", "app", (), "") for _ in moments)
+    assert scenario.service is not None
+    assert bool(list(warnings_about_kills(history, scenario.service))) == (len(moments) == 1)
 
 
 def test_a_round_restarts_all_instances_during_work_and_then_one() -> None:
