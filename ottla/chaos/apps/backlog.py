@@ -20,7 +20,9 @@ from itertools import takewhile
 from ottla.chaos.checkers.ledger import Ledger
 
 WORK_S = 1.0
-"""The backlog is as large as the service's work in this time, so that it outlasts the start of a kill."""
+"""The backlog is twice the service's work in this time, so it grows until even a consumer of large batches is busy."""
+KILL_S = 0.25
+"""A kill may need so long to take effect."""
 ROUND_TRIPS = 10
 """The work of so many round trips is added, because an input seems to wait while its result is on the way."""
 GROWTH_MAX_S = 6.0
@@ -36,11 +38,13 @@ class Backlog:
         recent = takewhile(lambda sent: sent.time >= began, reversed(ledger.inputs.values()))
         inputs = [sent for sent in recent if sent.status == "ok"]
         self._first_offsets = {sent.partition: sent.offset for sent in inputs}
-        self._waiting = Counter(sent.partition for sent in inputs if sent.id not in ledger.finished)
+        self._unfinished = [sent for sent in inputs if sent.id not in ledger.finished]
+        self._waiting = Counter(sent.partition for sent in self._unfinished)
         self._finished = [sent for sent in inputs if sent.id in ledger.finished]
         round_trip_s = sum(sent.time - sent.start for sent in inputs) / max(1, len(inputs))
         work_s = min(WORK_S + ROUND_TRIPS * round_trip_s, GROWTH_MAX_S)
         self._recently_finished = sum(ledger.finished[sent.id].time > now - work_s for sent in self._finished)
+        self._finished_during_kill = self._recently_finished * KILL_S / work_s
         self._has_grown = now - began >= min(2 * work_s, GROWTH_MAX_S)
         self._is_built = self._has_grown and self.size >= SIZE_MIN // 2
         self._allowed = SIZE_MIN + int(RATE_MAX * (now - began))
@@ -52,7 +56,7 @@ class Backlog:
 
     def missing_inputs(self, unanswered: int) -> int:
         """Return how many inputs to send now, if so many have no acknowledgement yet."""
-        size = min(SIZE_MIN + self._recently_finished, SIZE_MAX)
+        size = min(SIZE_MIN + 2 * self._recently_finished, SIZE_MAX)
         return max(0, min(size, self._allowed - len(self._finished)) - self.size - unanswered)
 
     def is_at_work(self) -> bool:
@@ -67,6 +71,11 @@ class Backlog:
             committed.get(partition, 0) > max(earlier.get(partition, 0), self._first_offsets[partition])
             for partition in busy
         )
+
+    def is_commit_far_ahead(self, committed: Mapping[int, int]) -> bool:
+        """Return whether more committed inputs lack their results than the service can finish before it is killed."""
+        at_risk = sum(sent.offset < committed.get(sent.partition, 0) for sent in self._unfinished)
+        return self._is_built and at_risk > self._finished_during_kill
 
     def is_before_commit(self, committed: Mapping[int, int]) -> bool:
         """Return whether a finished input is not committed. The offsets must be newer than the snapshot."""

@@ -45,12 +45,14 @@ from ottla.lab.nodes import Action
 
 FIRST_BURST = 20
 FIRST_RESULT_S = 2.0
+SKIPPED_COMMITS, SKIP_COMMITS_S = 6, 15.0
+"""A kill skips commits that look harmless, within these limits. A timer's commit may fall between batches by luck."""
 LOOK_EVERY_S = 0.02
 BACKLOG_S = 0.25
 """Half of a burst must be left in each partition after this time, so that the rest outlasts the start of a fault."""
 STREAM_STEP, STREAM_START_S, STREAM_S = 10, 10.0, 1.5
 """A stream has so many inputs in each step, may need so long until the first are accepted, and then lasts so long."""
-MOMENT_WAIT_S: dict[FaultMoment, float] = {"after a commit": 18.0, "before a commit": 8.0, "during work": 8.0}
+MOMENT_WAIT_S: dict[FaultMoment, float] = {"after a commit": 26.0, "before a commit": 8.0, "during work": 8.0}
 """The backlog grows for up to six seconds. The first limit then leaves time for two commits."""
 USUAL_OBSTACLES: dict[FaultMoment, str] = {
     "after a commit": "the group made no commit while it had a backlog",
@@ -275,7 +277,7 @@ class ServiceUnderTest:
         return False
 
     async def _keep_backlog_until(self, moment: FaultMoment) -> bool:
-        committed = await self._committed()
+        committed, commits = await self._committed(), 0
         self._backlog_began = self._recorder.now()
         while self._recorder.now() < self._backlog_began + MOMENT_WAIT_S[moment]:
             before = self._backlog()
@@ -284,8 +286,12 @@ class ServiceUnderTest:
             backlog = self._backlog()
             if moment == "during work" and backlog.is_at_work():
                 return True
-            if moment == "after a commit" and backlog.is_after_commit(earlier, committed):
+            if moment == "after a commit" and committed != earlier and backlog.is_commit_far_ahead(committed):
                 return True
+            if moment == "after a commit" and backlog.is_after_commit(earlier, committed):
+                commits += 1
+                if commits > SKIPPED_COMMITS or self._recorder.now() > self._backlog_began + SKIP_COMMITS_S:
+                    return True
             if moment == "before a commit" and before.is_before_commit(committed):
                 return True
             await self._look_again(LOOK_EVERY_S)

@@ -148,8 +148,7 @@ def _with_moments(
     required = [index for index, fault in enumerate(plan) if matches(fault) and fault.is_required]
     if app is None or app.input or not required:
         return plan
-    # A third kill can cost a session timeout. Only the limit for waits needs it, which does not apply to aimed faults.
-    count, first = 2 if app.longest_pause_seconds is None else len(MOMENTS[kind]), required[0]
+    count, first = len(MOMENTS[kind]), required[0]
     if may_repeat:
         plan = plan[:first] + [plan[first]] * (count - len(required)) + plan[first:]
     indexes = [index for index, fault in enumerate(plan) if matches(fault)]

@@ -138,7 +138,7 @@ def test_a_chaos_test_injects_faults_into_containers(compose: Compose, kind: str
         [sys.executable, "-m", "ottla", "chaos", "run", scenario, *options], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "and 1 fault" in done.stdout
+    assert "despite 1 fault" in done.stdout
 
 
 async def test_the_last_of_three_is_called_unhealthy_and_says_why(compose: Compose) -> None:

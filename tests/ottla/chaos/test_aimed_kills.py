@@ -19,10 +19,9 @@ from ottla.lab.loop import simulate
 @pytest.mark.parametrize(
     ("rule", "keys", "moments"),
     [
-        ("", 'value = "$id"', MOMENTS["kill"][:2]),
+        ("", 'value = "$id"', MOMENTS["kill"]),
         (", once = true", 'value = "$id"', MOMENTS["kill"][:1]),
         (', at = 0 }, { kinds = ["kill"], roles = ["app"], at = 1', 'value = "$id"', MOMENTS["kill"][:2]),
-        ("", 'value = "$id"\nlongest_pause_seconds = 9', MOMENTS["kill"]),
         ("", 'input = { command = "order" }', (None,)),
     ],
 )
@@ -62,6 +61,11 @@ def test_only_a_new_commit_within_the_backlog_of_a_busy_partition_counts() -> No
     assert not backlog_of((5, 30), age_s=0.1).is_after_commit({0: 90}, {0: 105})
 
 
+def test_a_commit_is_far_ahead_if_its_inputs_outlast_the_start_of_a_kill() -> None:
+    backlog = backlog_of((40, 60))
+    assert [backlog.is_commit_far_ahead({0: offset}) for offset in (140, 150, 151)] == [False, False, True]
+
+
 def test_a_result_is_ahead_of_its_commit_until_the_next_offset_is_committed() -> None:
     assert backlog_of((5, 30)).is_before_commit({0: 104})
     assert not backlog_of((5, 30)).is_before_commit({0: 105})
@@ -69,7 +73,7 @@ def test_a_result_is_ahead_of_its_commit_until_the_next_offset_is_committed() ->
 
 def test_the_backlog_follows_the_speed_of_the_service_within_limits() -> None:
     assert backlog_of((0, SIZE_MIN)).missing_inputs(3) == 0
-    assert backlog_of((50, SIZE_MIN)).missing_inputs(3) == 47
+    assert backlog_of((50, SIZE_MIN)).missing_inputs(3) == 97
     assert backlog_of((2 * SIZE_MAX, 0)).missing_inputs(0) == SIZE_MAX
     assert backlog_of((RATE_MAX, 0), age_s=1).missing_inputs(0) == SIZE_MIN
 
