@@ -20,7 +20,7 @@ from itertools import takewhile
 from ottla.chaos.checkers.ledger import Ledger
 
 WORK_S = 1.0
-"""The backlog is twice the service's work in this time, so it grows until even a consumer of large batches is busy."""
+"""The backlog is as large as the service's work in this time, so that it outlasts the start of a kill."""
 KILL_S = 0.25
 """A kill may need so long to take effect."""
 ROUND_TRIPS = 10
@@ -54,9 +54,13 @@ class Backlog:
         """How many inputs wait."""
         return self._waiting.total()
 
-    def missing_inputs(self, unanswered: int) -> int:
-        """Return how many inputs to send now, if so many have no acknowledgement yet."""
-        size = min(SIZE_MIN + 2 * self._recently_finished, SIZE_MAX)
+    def missing_inputs(self, unanswered: int, *, is_deep: bool = False) -> int:
+        """Return how many inputs to send now, if so many have no acknowledgement yet.
+
+        A deep backlog keeps even a consumer of large batches busy. But a service that commits all that it has fetched
+        may then never get ahead of its commit.
+        """
+        size = min(SIZE_MIN + (2 if is_deep else 1) * self._recently_finished, SIZE_MAX)
         return max(0, min(size, self._allowed - len(self._finished)) - self.size - unanswered)
 
     def is_at_work(self) -> bool:

@@ -52,7 +52,7 @@ class GroupSearch:
             return
         groups = await self._reader.groups()
         readers = await self._readers_among(groups[:GROUPS_MAX])
-        hint = f", but {self._describe(readers)}" if readers else ""
+        hint = f", and {self._describe(readers)}" if readers else ""
         if group not in groups:
             raise ChaosError(f"the group {group} does not exist{hint}: correct or remove `group` in [app]")
         # It may be the right one nevertheless: Kafka Streams commits only every 30 s.

@@ -53,7 +53,7 @@ BACKLOG_S = 0.25
 STREAM_STEP, STREAM_START_S, STREAM_S = 10, 10.0, 1.5
 """A stream has so many inputs in each step, may need so long until the first are accepted, and then lasts so long."""
 MOMENT_WAIT_S: dict[FaultMoment, float] = {"after a commit": 26.0, "before a commit": 8.0, "during work": 8.0}
-"""The backlog grows for up to six seconds. The first limit then leaves time for two commits."""
+"""The backlog grows for up to six seconds. The first limit leaves time for two commits after SKIP_COMMITS_S."""
 USUAL_OBSTACLES: dict[FaultMoment, str] = {
     "after a commit": "the group made no commit while it had a backlog",
     "before a commit": "no result appeared ahead of its commit, as is normal with transactions",
@@ -281,7 +281,8 @@ class ServiceUnderTest:
         self._backlog_began = self._recorder.now()
         while self._recorder.now() < self._backlog_began + MOMENT_WAIT_S[moment]:
             before = self._backlog()
-            await self._input.send_burst(before.missing_inputs(self._input.unanswered))
+            missing = before.missing_inputs(self._input.unanswered, is_deep=moment == "after a commit")
+            await self._input.send_burst(missing)
             earlier, committed = committed, await self._committed()
             backlog = self._backlog()
             if moment == "during work" and backlog.is_at_work():

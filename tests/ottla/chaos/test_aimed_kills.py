@@ -73,7 +73,8 @@ def test_a_result_is_ahead_of_its_commit_until_the_next_offset_is_committed() ->
 
 def test_the_backlog_follows_the_speed_of_the_service_within_limits() -> None:
     assert backlog_of((0, SIZE_MIN)).missing_inputs(3) == 0
-    assert backlog_of((50, SIZE_MIN)).missing_inputs(3) == 97
+    assert backlog_of((50, SIZE_MIN)).missing_inputs(3) == 47
+    assert backlog_of((50, SIZE_MIN)).missing_inputs(3, is_deep=True) == 97
     assert backlog_of((2 * SIZE_MAX, 0)).missing_inputs(0) == SIZE_MAX
     assert backlog_of((RATE_MAX, 0), age_s=1).missing_inputs(0) == SIZE_MIN
 
@@ -112,6 +113,6 @@ def test_a_group_is_found_only_if_no_other_reads_the_topic() -> None:
 
 def test_only_a_wrong_group_is_reported() -> None:
     assert search("billing", billing=0, abandoned=99) == ("billing", "", 0)
-    assert "but only the group billing reads orders" in search("abandoned", billing=0, abandoned=99)[1]
-    with pytest.raises(ChaosError, match="the group invoicing does not exist, but only the group billing reads"):
+    assert "and only the group billing reads orders" in search("abandoned", billing=0, abandoned=99)[1]
+    with pytest.raises(ChaosError, match="the group invoicing does not exist, and only the group billing reads"):
         search("invoicing", billing=0)

@@ -204,7 +204,7 @@ def test_aimed_kills_find_the_losses_and_duplicates_of_auto_commit_without_a_nam
 
 def test_a_kill_whose_moment_does_not_come_follows_a_burst_with_a_warning() -> None:
     verdict = verdict_on(Billing("commits first"), RECORDS + TO_TOPIC)
-    assert [fault.moment for fault in verdict.faults if fault.instances] == ["after a commit", None]
+    assert [fault.moment for fault in verdict.faults if fault.instances] == ["after a commit", None, None]
     assert "could not be timed to come before a commit" in " ".join(verdict.warnings)
 
 
