@@ -139,7 +139,7 @@ def test_the_kill_of_the_service_comes_first() -> None:
     text = SERVICE.replace('["app"]', '["leader", "app", "controller"]').replace('["kill"]', '["pause", "kill"]')
     for seed in range(20):
         plan = plan_faults(parse_scenario(text), seed)
-        assert [(fault.kind, fault.role) for fault in plan[:3]] == [("kill", "app"), ("kill", "app"), ("pause", "app")]
+        assert [(fault.kind, fault.role) for fault in plan[:4]] == 3 * [("kill", "app")] + [("pause", "app")]
 
 
 def test_a_topic_is_not_blamed_for_a_loss_at_a_kill_of_the_service() -> None:
