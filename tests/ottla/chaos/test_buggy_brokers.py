@@ -186,6 +186,8 @@ def a_valid_offset_is_out_of_range(patch: pytest.MonkeyPatch) -> None:
         raise OffsetOutOfRangeError("offset 10 is out of range")
 
     change_one_fetch(patch, refuse)
+    # Otherwise the leader would read again, and succeed.
+    patch.setattr("ottla.cluster.services.fetch.FetchService.is_beyond_end", lambda *_: False)
 
 
 @found_by(GROUP, "lost-commit", "nonlinearizable")
