@@ -1,6 +1,9 @@
 """One replica on this broker: its log, its role, and the requests that wait for it.
 
 Check and append are one step: there is no `await` between reading the state and appending to the log.
+
+The replication protocol comes first: roles, appends and commits. Reads and truncation follow. The last sections cover
+object storage, compaction and disk failures, and can be skipped on a first reading.
 """
 
 import asyncio
@@ -79,108 +82,32 @@ class Partition:
         self._guard = guard if guard is not None else DiskGuard(log.disk)
         self._waiters = CommitWaiters()
 
+    # Roles.
+
     @property
     def name(self) -> str:
         """Return `topic-partition` for messages."""
         return f"{self.topic}-{self.identity.partition}"
 
     @property
-    def start_offset(self) -> int:
-        """The first offset for clients. Records below `log.local_start_offset` are only in an object store."""
-        remote = self.remote
-        return remote.start_offset if remote.chains else max(remote.start_offset, self.log.local_start_offset)
-
-    @property
-    def local_start_offset(self) -> int:
-        """The first offset that clients read from the disk. The log may still have deleted records before it."""
-        return max(self.remote.start_offset, self.log.local_start_offset)
-
-    @property
-    def has_remote_part(self) -> bool:
-        """Whether some records are only in an object store."""
-        return self.start_offset < self.log.local_start_offset or bool(self.remote.gaps)
-
-    @property
-    def uploaded_offset(self) -> int:
-        """Where the next upload begins."""
-        return max(self.remote.end_offset, self.start_offset)
-
-    @property
-    def uses_object_store(self) -> bool:
-        """Whether only the leader applies retention, and commits the start offset to the metadata log."""
-        return self.log.config.is_backed_up or bool(self.remote.chains)
-
-    def is_remote(self, offset: int) -> bool:
-        """Return whether a client must read an offset from an object store."""
-        if offset < self.log.local_start_offset:
-            return offset >= self.start_offset
-        return bool(self.remote.gaps) and offset < self.high_watermark and self.remote.is_in_gap(offset)
-
-    def awaits_outcome(self, producer_id: int) -> bool:
-        """Return whether the log lacks the marker of a transaction that was uploaded. The store then decides it."""
-        first_offset = self.log.open_transactions.get(producer_id)
-        # After an unclean election, the log of an internal topic replaces its backup.
-        return first_offset is not None and self.remote.has_outcome(first_offset) and self.topic not in RESERVED_TOPICS
-
-    def require_known_outcome(self, producer_id: int) -> None:
-        """Raise ConcurrentTransactionsError if a batch or marker would join a transaction that has ended already."""
-        if self.awaits_outcome(producer_id):
-            raise ConcurrentTransactionsError(
-                f"{self.name} has lost the marker of producer {producer_id}, and waits for the object store to say how "
-                "its transaction has ended: try again, and see `ottla backup status`"
-            )
-
-    @property
-    def high_watermark(self) -> int:
-        """Records below it are on every in-sync replica and may be read. Log start <= high watermark <= log end."""
-        return self.role.high_watermark
-
-    @property
-    def last_stable_offset(self) -> int:
-        """Every transaction below it is decided. Log start <= last stable offset <= high watermark."""
-        return self.log.last_stable_offset(self.role.high_watermark)
-
-    @property
     def leader_epoch(self) -> int:
         """Return the epoch of the current role."""
         return self.role.leader_epoch
 
-    @property
-    def predates_unclean_election(self) -> bool:
-        """Whether the log has got nothing from a leader since the last unclean election."""
-        return self.unclean_epoch > max(self.log.latest_epoch, self.log.superseding_end.epoch, 0)
+    def become_leader(self, state: LeaderState) -> None:
+        """Start a leader epoch. Requests that wait for an older epoch fail."""
+        assert state.high_watermark >= self.high_watermark, f"an election lowers the high watermark of {self.name}"
+        self._fail_waiters(state.leader_epoch, self._node_id)
+        self.log.assign_leader_epoch(state.leader_epoch)
+        self.role = state
+        state.advance_high_watermark()
+        self._high_watermark_moved()
 
-    @property
-    def may_have_lost_superseding_records(self) -> bool:
-        """Whether an unclean election may have lost records for which this log, or its leader's, lacks older ones.
-
-        That is so for a partial copy, and for every compacted log whose superseding end is unknown.
-        """
-        log = self.log
-        if log.config.compacts and not log.knows_superseding_end and self.predates_unclean_election:
-            return log.local_start_offset < log.log_end_offset
-        epoch, end_offset = log.superseding_end
-        return log.log_end_offset < end_offset and epoch < self.unclean_epoch
-
-    @property
-    def has_room(self) -> bool:
-        """Return whether this node's disk has space for partitions to grow."""
-        return not self._guard.full
-
-    @property
-    def has_room_to_follow(self) -> bool:
-        """Return whether `append_as_follower` finds space."""
-        return self._guard.has_room(ends_transaction=self._awaits_transaction_end)
-
-    @property
-    def _awaits_transaction_end(self) -> bool:
-        """A follower gets a marker only after all records before it, so these may use the disk's reserve, too."""
-        return self.topic == TRANSACTIONS_TOPIC or bool(self.log.open_transactions)
-
-    @property
-    def has_waiters(self) -> bool:
-        """Return whether an append waits for the high watermark."""
-        return bool(self._waiters)
+    def become_follower(self, leader_id: int, leader_epoch: int, state: type[FollowerState] = FollowerState) -> None:
+        """Follow a leader (-1: none yet), keeping the high watermark."""
+        self._fail_waiters(leader_epoch, leader_id)
+        self.role = state(leader_id, leader_epoch, self.role.high_watermark)
+        self.on_commit.run()
 
     def leader(self) -> LeaderState:
         """Return the leader's state. Raises NotLeaderOrFollowerError with the leader known here."""
@@ -219,14 +146,132 @@ class Partition:
             f"which does not know {leader_epoch} yet: try again"
         )
 
-    def become_leader(self, state: LeaderState) -> None:
-        """Start a leader epoch. Requests that wait for an older epoch fail."""
-        assert state.high_watermark >= self.high_watermark, f"an election lowers the high watermark of {self.name}"
-        self._fail_waiters(state.leader_epoch, self._node_id)
-        self.log.assign_leader_epoch(state.leader_epoch)
-        self.role = state
-        state.advance_high_watermark()
-        self._high_watermark_moved()
+    def lease_ended(self) -> None:
+        """Fail waiting requests because another node may lead by now.
+
+        The role does not change: the lease may be renewed before another leader is elected.
+        """
+        self._fail_waiters(self.role.leader_epoch, -1)
+        self.on_commit.run()
+
+    def close(self) -> None:
+        """Fail waiting requests and give up the role when the replica leaves this broker."""
+        self.become_follower(-1, self.role.leader_epoch)
+        self.on_append.run()
+
+    # Appends.
+
+    def append_as_leader(self, batches: LeaderAppend, *, acks_all: bool, now_wall_ms: int, now_ms: int) -> Appended:
+        """Check and append in one step. Raises the errors of `require_writable` and of the log."""
+        state = self.require_writable(acks_all=acks_all, is_marker=isinstance(batches, MarkerAppend))
+        end_before = self.log.log_end_offset
+        state.caught_up_when_appending(end_before, now_ms)
+        try:
+            info = self.log.append_as_leader(batches, state.leader_epoch, now_wall_ms)
+        except LogOfflineError as error:
+            self._failed(error)
+            raise
+        if info.end_offset > end_before:
+            self._guard.note_write(self.identity, len(info.batches))
+            self.current_append = info
+            self.on_append.run()
+            self.current_append = None
+        return Appended(info.base_offset, info.end_offset, info.append_time_ms, state.leader_epoch, info.duplicate)
+
+    def require_writable(self, *, acks_all: bool, is_marker: bool = False) -> LeaderState:
+        """Return the leader's state if it accepts appends now.
+
+        Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError.
+        """
+        state = self.leader()
+        if acks_all and not state.has_enough_replicas:
+            raise NotEnoughReplicasError(
+                f"{self.name} has {len(state.isr)} in-sync replicas, min.insync.replicas is "
+                f"{state.min_insync_replicas}: nothing was appended; try again when more brokers are up"
+            )
+        self._guard.require_room(self.name, ends_transaction=is_marker or self.topic == TRANSACTIONS_TOPIC)
+        return state
+
+    def append_as_follower(self, batches: Buffer, times: AppendTimes) -> None:
+        """Append records from the leader with its append times. Raises DiskFullError and the log's errors."""
+        assert isinstance(self.role, FollowerState), "a leader does not replicate from other nodes"
+        self._guard.require_room(self.name, ends_transaction=self._awaits_transaction_end)
+        self._guard.note_write(self.identity, len(batches))
+        try:
+            self.log.append_as_follower(batches, times)
+        except LogOfflineError as error:
+            # An empty log first moves back to the beginning of a batch that spans its start.
+            self.role.high_watermark = min(self.high_watermark, self.log.log_end_offset)
+            self._failed(error)
+            raise
+
+    # Commits.
+
+    @property
+    def high_watermark(self) -> int:
+        """Records below it are on every in-sync replica and may be read. Log start <= high watermark <= log end."""
+        return self.role.high_watermark
+
+    def committed(self, appended: Appended) -> "asyncio.Future[None] | None":
+        """Return a future that completes once the append is committed in its leader epoch, None if it already is.
+
+        The future fails with NotLeaderOrFollowerError when the epoch ends first: then the records may or may not
+        survive (KAFKA-20634: another epoch's high watermark never completes a waiter).
+        """
+        state = self.leader_in(appended.leader_epoch)
+        if state.high_watermark >= appended.end_offset:
+            return None
+        return self._waiters.add_waiter(appended.end_offset)
+
+    @property
+    def has_waiters(self) -> bool:
+        """Return whether an append waits for the high watermark."""
+        return bool(self._waiters)
+
+    def flushed(self) -> None:
+        """Update the high watermark after the log's durable end has moved."""
+        if isinstance(self.role, LeaderState) and self.role.flushed(self.log.flushed_offset):
+            self._high_watermark_moved()
+
+    def follower_acked(self, replica: int, end_offset: int, *, broker_epoch: int, now_ms: int) -> None:
+        """Record as the leader that a follower holds everything below `end_offset` durably."""
+        if self.leader().follower_acked(
+            replica, end_offset, log_end_offset=self.log.log_end_offset, broker_epoch=broker_epoch, now_ms=now_ms
+        ):
+            self._high_watermark_moved()
+
+    def follower_saw(self, high_watermark: int, local_start_offset: int = 0) -> None:
+        """Take the leader's high watermark and start, within the bounds of this log. Neither decreases."""
+        role = self.role
+        assert isinstance(role, FollowerState), "a leader has its own high watermark"
+        if local_start_offset > self.log.local_start_offset:
+            self.log.advance_local_start(min(local_start_offset, self.log.log_end_offset))
+        reached = min(max(high_watermark, self.log.local_start_offset), self.log.log_end_offset)
+        if reached > role.high_watermark:
+            role.high_watermark = reached
+            self._high_watermark_moved()
+
+    def _high_watermark_moved(self) -> None:
+        """Complete the requests that waited for offsets now below the high watermark."""
+        reached = self.role.high_watermark
+        assert self.log.local_start_offset <= reached <= self.log.log_end_offset, (self.log, self.role)
+        if not self.log.knows_superseding_end and isinstance(self.role, LeaderState):
+            # The leader notes its own compactions. A value that kept rising would interrupt every follower that lags.
+            self.assume_superseding_end(min(reached, self.role.epoch_start_offset))
+        self._waiters.complete_up_to(reached)
+        self.on_commit.run()
+
+    def _fail_waiters(self, leader_epoch: int, leader_id: int) -> None:
+        self._waiters.fail_all(
+            lambda: NotLeaderOrFollowerError(
+                f"node {self._node_id} lost the leadership of {self.name} before the records were "
+                f"acknowledged: they may or may not survive",
+                leader_id,
+                leader_epoch,
+            )
+        )
+
+    # Changes to the replicas that a commit waits for.
 
     def metadata_changed(self, registration: PartitionRegistration, min_insync_replicas: int, now_ms: int) -> None:
         """Apply a new ISR or assignment of the current leader epoch, with the minimum of the same metadata."""
@@ -247,13 +292,6 @@ class Partition:
             if self.role.advance_high_watermark():
                 self._high_watermark_moved()
 
-    def follower_acked(self, replica: int, end_offset: int, *, broker_epoch: int, now_ms: int) -> None:
-        """Record as the leader that a follower holds everything below `end_offset` durably."""
-        if self.leader().follower_acked(
-            replica, end_offset, log_end_offset=self.log.log_end_offset, broker_epoch=broker_epoch, now_ms=now_ms
-        ):
-            self._high_watermark_moved()
-
     def proposal_refused(self, partition_epoch: int) -> None:
         """Return to the committed ISR, because the controller has refused the only sending of a proposal."""
         if self.leader().proposal_refused(partition_epoch):
@@ -266,147 +304,18 @@ class Partition:
         if state.advance_high_watermark():
             self._high_watermark_moved()
 
-    def hold_commits(self) -> None:
-        """Keep the leader's high watermark where it is, until `release_commits` or the end of the leader epoch."""
-        self.leader().is_held = True
-
-    def release_commits(self) -> None:
-        """Let the high watermark advance again."""
-        if isinstance(self.role, LeaderState) and self.role.is_held:
-            self.role.is_held = False
-            if self.role.advance_high_watermark():
-                self._high_watermark_moved()
-
-    @contextmanager
-    def pause_compaction(self) -> Iterator[None]:
-        """Begin no compaction while the log is copied: the copy could get a record but miss its tombstone."""
-        self._compaction_pauses += 1
-        try:
-            yield
-        finally:
-            self._compaction_pauses -= 1
+    # Reads.
 
     @property
-    def is_compaction_paused(self) -> bool:
-        """Whether `pause_compaction` is in effect."""
-        return self._compaction_pauses > 0
+    def start_offset(self) -> int:
+        """The first offset for clients. Records below `log.local_start_offset` are only in an object store."""
+        remote = self.remote
+        return remote.start_offset if remote.chains else max(remote.start_offset, self.log.local_start_offset)
 
-    def advance_local_start(self, offset: int) -> None:
-        """Delete the committed records before `offset` from the log; durable with its next checkpoint."""
-        assert offset <= self.high_watermark, f"{self.name} would delete uncommitted records before {offset}"
-        if self.log.advance_local_start(offset):
-            self.on_commit.run()
-
-    async def delete_expired(self, now_ms: int) -> int:
-        """Delete the expired segments and return how many. Raises LogOfflineError.
-
-        Args:
-            now_ms: Wall clock.
-        """
-        end_offset = self.log.local_start_offset if self.uses_object_store else self.high_watermark
-        deleted = await self.log.delete_expired(now_ms, end_offset)
-        if deleted:
-            # Followers learn the new start even when nothing is written.
-            self.on_commit.run()
-        return deleted
-
-    def discard_log(self, end_offset: int) -> None:
-        """Continue with an empty log after the uploaded records, before a leader epoch. Raises LogOfflineError."""
-        assert end_offset <= self.uploaded_offset, f"{self.name} would skip offsets that were never uploaded"
-        assert self.log.log_end_offset <= self.local_start_offset, f"{self.name} would delete records"
-        self.log.truncate_fully_and_start_at(end_offset)
-        self.role.high_watermark = end_offset
-
-    def count_as_committed(self, offset: int) -> None:
-        """Raise the high watermark to an offset that was uploaded or deleted, before a leader epoch."""
-        assert offset <= min(self.uploaded_offset, self.log.log_end_offset), (self.log, self.remote, offset)
-        self.role.high_watermark = max(self.high_watermark, offset)
-
-    def wake_readers(self) -> None:
-        """Make those who wait for this partition look again, for example after a download."""
-        self.on_commit.run()
-
-    def become_follower(self, leader_id: int, leader_epoch: int, state: type[FollowerState] = FollowerState) -> None:
-        """Follow a leader (-1: none yet), keeping the high watermark."""
-        self._fail_waiters(leader_epoch, leader_id)
-        self.role = state(leader_id, leader_epoch, self.role.high_watermark)
-        self.on_commit.run()
-
-    def require_writable(self, *, acks_all: bool, is_marker: bool = False) -> LeaderState:
-        """Return the leader's state if it accepts appends now.
-
-        Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError.
-        """
-        state = self.leader()
-        if acks_all and not state.has_enough_replicas:
-            raise NotEnoughReplicasError(
-                f"{self.name} has {len(state.isr)} in-sync replicas, min.insync.replicas is "
-                f"{state.min_insync_replicas}: nothing was appended; try again when more brokers are up"
-            )
-        self._guard.require_room(self.name, ends_transaction=is_marker or self.topic == TRANSACTIONS_TOPIC)
-        return state
-
-    def append_as_leader(self, batches: LeaderAppend, *, acks_all: bool, now_wall_ms: int, now_ms: int) -> Appended:
-        """Check and append in one step. Raises the errors of `require_writable` and of the log."""
-        state = self.require_writable(acks_all=acks_all, is_marker=isinstance(batches, MarkerAppend))
-        end_before = self.log.log_end_offset
-        state.caught_up_when_appending(end_before, now_ms)
-        try:
-            info = self.log.append_as_leader(batches, state.leader_epoch, now_wall_ms)
-        except LogOfflineError as error:
-            self._failed(error)
-            raise
-        if info.end_offset > end_before:
-            self._guard.note_write(self.identity, len(info.batches))
-            self.current_append = info
-            self.on_append.run()
-            self.current_append = None
-        return Appended(info.base_offset, info.end_offset, info.append_time_ms, state.leader_epoch, info.duplicate)
-
-    def append_as_follower(self, batches: Buffer, times: AppendTimes) -> None:
-        """Append records from the leader with its append times. Raises DiskFullError and the log's errors."""
-        assert isinstance(self.role, FollowerState), "a leader does not replicate from other nodes"
-        self._guard.require_room(self.name, ends_transaction=self._awaits_transaction_end)
-        self._guard.note_write(self.identity, len(batches))
-        try:
-            self.log.append_as_follower(batches, times)
-        except LogOfflineError as error:
-            # An empty log first moves back to the beginning of a batch that spans its start.
-            self.role.high_watermark = min(self.high_watermark, self.log.log_end_offset)
-            self._failed(error)
-            raise
-
-    def append_restored(self, batches: Buffer, now_wall_ms: int) -> None:
-        """Append downloaded batches as the leader. They keep their offsets, and their leader epochs because committed
-        offsets name these. Raises the errors of `append_as_leader`.
-        """
-        state = self.require_writable(acks_all=True)
-        try:
-            self.log.append_as_follower(batches, AppendTimes(now_wall_ms, now_wall_ms))
-        except LogOfflineError as error:
-            self._failed(error)
-            raise
-        finally:
-            self.log.assign_leader_epoch(state.leader_epoch)
-        self.on_append.run()
-
-    def _failed(self, error: LogOfflineError) -> None:
-        """Handle a failed append or read: the log stays usable if only disk space or a file descriptor was missing."""
-        if self.log.offline is not None:
-            self.went_offline(error)
-        elif not isinstance(error, TooManyFilesError):
-            self._guard.mark_full()
-
-    def committed(self, appended: Appended) -> "asyncio.Future[None] | None":
-        """Return a future that completes once the append is committed in its leader epoch, None if it already is.
-
-        The future fails with NotLeaderOrFollowerError when the epoch ends first: then the records may or may not
-        survive (KAFKA-20634: another epoch's high watermark never completes a waiter).
-        """
-        state = self.leader_in(appended.leader_epoch)
-        if state.high_watermark >= appended.end_offset:
-            return None
-        return self._waiters.add_waiter(appended.end_offset)
+    @property
+    def last_stable_offset(self) -> int:
+        """Every transaction below it is decided. Log start <= last stable offset <= high watermark."""
+        return self.log.last_stable_offset(self.role.high_watermark)
 
     def read_to_high_watermark(
         self, offset: int, max_bytes: int, *, min_one_batch: bool = True, only_stable: bool = False, reads: DiskReads
@@ -458,21 +367,162 @@ class Partition:
             batches = log.damage.uncontested(batches)
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
 
-    def flushed(self) -> None:
-        """Update the high watermark after the log's durable end has moved."""
-        if isinstance(self.role, LeaderState) and self.role.flushed(self.log.flushed_offset):
-            self._high_watermark_moved()
+    def wake_readers(self) -> None:
+        """Make those who wait for this partition look again, for example after a download."""
+        self.on_commit.run()
 
-    def follower_saw(self, high_watermark: int, local_start_offset: int = 0) -> None:
-        """Take the leader's high watermark and start, within the bounds of this log. Neither decreases."""
+    # Truncation and retention.
+
+    def truncate(self, offset: int, plan: TruncationPlan | None = None) -> None:
+        """Truncate a follower's log. The high watermark decreases only after an unclean election."""
         role = self.role
-        assert isinstance(role, FollowerState), "a leader has its own high watermark"
-        if local_start_offset > self.log.local_start_offset:
-            self.log.advance_local_start(min(local_start_offset, self.log.log_end_offset))
-        reached = min(max(high_watermark, self.log.local_start_offset), self.log.log_end_offset)
-        if reached > role.high_watermark:
-            role.high_watermark = reached
-            self._high_watermark_moved()
+        assert isinstance(role, FollowerState), "a leader never truncates its log"
+        self.log.truncate_to(offset, plan)
+        self.unconfirmed_end = min(self.unconfirmed_end, self.log.log_end_offset)
+        role.high_watermark = min(role.high_watermark, self.log.log_end_offset)
+        assert self.log.local_start_offset <= role.high_watermark, (self.log, role)
+
+    def restart_at(self, offset: int, producers: ProducerStates | None = None) -> None:
+        """Discard a follower's whole log because the leader's log starts beyond its end.
+
+        Args:
+            producers: The producer state of the records before `offset`.
+        """
+        role = self.role
+        assert isinstance(role, FollowerState), "a leader never truncates its log"
+        self.log.truncate_fully_and_start_at(offset, producers)
+        role.high_watermark = offset
+
+    def advance_local_start(self, offset: int) -> None:
+        """Delete the committed records before `offset` from the log; durable with its next checkpoint."""
+        assert offset <= self.high_watermark, f"{self.name} would delete uncommitted records before {offset}"
+        if self.log.advance_local_start(offset):
+            self.on_commit.run()
+
+    async def delete_expired(self, now_ms: int) -> int:
+        """Delete the expired segments and return how many. Raises LogOfflineError.
+
+        Args:
+            now_ms: Wall clock.
+        """
+        end_offset = self.log.local_start_offset if self.uses_object_store else self.high_watermark
+        deleted = await self.log.delete_expired(now_ms, end_offset)
+        if deleted:
+            # Followers learn the new start even when nothing is written.
+            self.on_commit.run()
+        return deleted
+
+    # Object storage.
+
+    @property
+    def uses_object_store(self) -> bool:
+        """Whether only the leader applies retention, and commits the start offset to the metadata log."""
+        return self.log.config.is_backed_up or bool(self.remote.chains)
+
+    @property
+    def local_start_offset(self) -> int:
+        """The first offset that clients read from the disk. The log may still have deleted records before it."""
+        return max(self.remote.start_offset, self.log.local_start_offset)
+
+    @property
+    def uploaded_offset(self) -> int:
+        """Where the next upload begins."""
+        return max(self.remote.end_offset, self.start_offset)
+
+    @property
+    def has_remote_part(self) -> bool:
+        """Whether some records are only in an object store."""
+        return self.start_offset < self.log.local_start_offset or bool(self.remote.gaps)
+
+    def is_remote(self, offset: int) -> bool:
+        """Return whether a client must read an offset from an object store."""
+        if offset < self.log.local_start_offset:
+            return offset >= self.start_offset
+        return bool(self.remote.gaps) and offset < self.high_watermark and self.remote.is_in_gap(offset)
+
+    def hold_commits(self) -> None:
+        """Keep the leader's high watermark where it is, until `release_commits` or the end of the leader epoch."""
+        self.leader().is_held = True
+
+    def release_commits(self) -> None:
+        """Let the high watermark advance again."""
+        if isinstance(self.role, LeaderState) and self.role.is_held:
+            self.role.is_held = False
+            if self.role.advance_high_watermark():
+                self._high_watermark_moved()
+
+    def discard_log(self, end_offset: int) -> None:
+        """Continue with an empty log after the uploaded records, before a leader epoch. Raises LogOfflineError."""
+        assert end_offset <= self.uploaded_offset, f"{self.name} would skip offsets that were never uploaded"
+        assert self.log.log_end_offset <= self.local_start_offset, f"{self.name} would delete records"
+        self.log.truncate_fully_and_start_at(end_offset)
+        self.role.high_watermark = end_offset
+
+    def count_as_committed(self, offset: int) -> None:
+        """Raise the high watermark to an offset that was uploaded or deleted, before a leader epoch."""
+        assert offset <= min(self.uploaded_offset, self.log.log_end_offset), (self.log, self.remote, offset)
+        self.role.high_watermark = max(self.high_watermark, offset)
+
+    def append_restored(self, batches: Buffer, now_wall_ms: int) -> None:
+        """Append downloaded batches as the leader. They keep their offsets, and their leader epochs because committed
+        offsets name these. Raises the errors of `append_as_leader`.
+        """
+        state = self.require_writable(acks_all=True)
+        try:
+            self.log.append_as_follower(batches, AppendTimes(now_wall_ms, now_wall_ms))
+        except LogOfflineError as error:
+            self._failed(error)
+            raise
+        finally:
+            self.log.assign_leader_epoch(state.leader_epoch)
+        self.on_append.run()
+
+    def awaits_outcome(self, producer_id: int) -> bool:
+        """Return whether the log lacks the marker of a transaction that was uploaded. The store then decides it."""
+        first_offset = self.log.open_transactions.get(producer_id)
+        # After an unclean election, the log of an internal topic replaces its backup.
+        return first_offset is not None and self.remote.has_outcome(first_offset) and self.topic not in RESERVED_TOPICS
+
+    def require_known_outcome(self, producer_id: int) -> None:
+        """Raise ConcurrentTransactionsError if a batch or marker would join a transaction that has ended already."""
+        if self.awaits_outcome(producer_id):
+            raise ConcurrentTransactionsError(
+                f"{self.name} has lost the marker of producer {producer_id}, and waits for the object store to say how "
+                "its transaction has ended: try again, and see `ottla backup status`"
+            )
+
+    # Compaction.
+
+    @contextmanager
+    def pause_compaction(self) -> Iterator[None]:
+        """Begin no compaction while the log is copied: the copy could get a record but miss its tombstone."""
+        self._compaction_pauses += 1
+        try:
+            yield
+        finally:
+            self._compaction_pauses -= 1
+
+    @property
+    def is_compaction_paused(self) -> bool:
+        """Whether `pause_compaction` is in effect."""
+        return self._compaction_pauses > 0
+
+    @property
+    def predates_unclean_election(self) -> bool:
+        """Whether the log has got nothing from a leader since the last unclean election."""
+        return self.unclean_epoch > max(self.log.latest_epoch, self.log.superseding_end.epoch, 0)
+
+    @property
+    def may_have_lost_superseding_records(self) -> bool:
+        """Whether an unclean election may have lost records for which this log, or its leader's, lacks older ones.
+
+        That is so for a partial copy, and for every compacted log whose superseding end is unknown.
+        """
+        log = self.log
+        if log.config.compacts and not log.knows_superseding_end and self.predates_unclean_election:
+            return log.local_start_offset < log.log_end_offset
+        epoch, end_offset = log.superseding_end
+        return log.log_end_offset < end_offset and epoch < self.unclean_epoch
 
     def assume_superseding_end(self, high_watermark: int) -> None:
         """Take an unknown superseding end as the leader's high watermark: compaction reads only committed records.
@@ -497,25 +547,29 @@ class Partition:
         # in a clean failover, it would make the other replicas copy their logs again.
         return max(log.superseding_end.end_offset, state.epoch_start_offset)
 
-    def truncate(self, offset: int, plan: TruncationPlan | None = None) -> None:
-        """Truncate a follower's log. The high watermark decreases only after an unclean election."""
-        role = self.role
-        assert isinstance(role, FollowerState), "a leader never truncates its log"
-        self.log.truncate_to(offset, plan)
-        self.unconfirmed_end = min(self.unconfirmed_end, self.log.log_end_offset)
-        role.high_watermark = min(role.high_watermark, self.log.log_end_offset)
-        assert self.log.local_start_offset <= role.high_watermark, (self.log, role)
+    # Full and failed disks.
 
-    def restart_at(self, offset: int, producers: ProducerStates | None = None) -> None:
-        """Discard a follower's whole log because the leader's log starts beyond its end.
+    @property
+    def has_room(self) -> bool:
+        """Return whether this node's disk has space for partitions to grow."""
+        return not self._guard.full
 
-        Args:
-            producers: The producer state of the records before `offset`.
-        """
-        role = self.role
-        assert isinstance(role, FollowerState), "a leader never truncates its log"
-        self.log.truncate_fully_and_start_at(offset, producers)
-        role.high_watermark = offset
+    @property
+    def has_room_to_follow(self) -> bool:
+        """Return whether `append_as_follower` finds space."""
+        return self._guard.has_room(ends_transaction=self._awaits_transaction_end)
+
+    @property
+    def _awaits_transaction_end(self) -> bool:
+        """A follower gets a marker only after all records before it, so these may use the disk's reserve, too."""
+        return self.topic == TRANSACTIONS_TOPIC or bool(self.log.open_transactions)
+
+    def _failed(self, error: LogOfflineError) -> None:
+        """Handle a failed append or read: the log stays usable if only disk space or a file descriptor was missing."""
+        if self.log.offline is not None:
+            self.went_offline(error)
+        elif not isinstance(error, TooManyFilesError):
+            self._guard.mark_full()
 
     def went_offline(self, error: Exception) -> None:
         """Stop serving this partition, because its log had an I/O error. `on_offline` informs the controller."""
@@ -524,36 +578,3 @@ class Partition:
         self.offline = error
         self.become_follower(-1, self.role.leader_epoch)
         self.on_offline.run()
-
-    def _high_watermark_moved(self) -> None:
-        """Complete the requests that waited for offsets now below the high watermark."""
-        reached = self.role.high_watermark
-        assert self.log.local_start_offset <= reached <= self.log.log_end_offset, (self.log, self.role)
-        if not self.log.knows_superseding_end and isinstance(self.role, LeaderState):
-            # The leader notes its own compactions. A value that kept rising would interrupt every follower that lags.
-            self.assume_superseding_end(min(reached, self.role.epoch_start_offset))
-        self._waiters.complete_up_to(reached)
-        self.on_commit.run()
-
-    def lease_ended(self) -> None:
-        """Fail waiting requests because another node may lead by now.
-
-        The role does not change: the lease may be renewed before another leader is elected.
-        """
-        self._fail_waiters(self.role.leader_epoch, -1)
-        self.on_commit.run()
-
-    def close(self) -> None:
-        """Fail waiting requests and give up the role when the replica leaves this broker."""
-        self.become_follower(-1, self.role.leader_epoch)
-        self.on_append.run()
-
-    def _fail_waiters(self, leader_epoch: int, leader_id: int) -> None:
-        self._waiters.fail_all(
-            lambda: NotLeaderOrFollowerError(
-                f"node {self._node_id} lost the leadership of {self.name} before the records were "
-                f"acknowledged: they may or may not survive",
-                leader_id,
-                leader_epoch,
-            )
-        )
