@@ -95,7 +95,6 @@ class LogDirectory:
         self.loaded_ms = 0
         """The wall-clock time at which the logs were opened, even if the clock was wrong."""
         self._lock = lock
-        self._extra: list[PartitionLog] = []
         self._removals: dict[str, None] = {}
         self._removal_requested = asyncio.Event()
 
@@ -208,26 +207,21 @@ class LogDirectory:
                 f"{folder} and {self.logs[key].folder} both hold partition {identity.partition} of topic "
                 f"{identity.topic_id}"
             )
-        log = await self._opened(folder, config, now_ms, repairable=True, synced_offset=synced_offset)
-        self.logs[key] = log
-        self.identities[key] = identity
-        return log
-
-    async def _opened(
-        self, folder: str, config: LogConfig, now_ms: int, *, repairable: bool = False, synced_offset: int = 0
-    ) -> PartitionLog:
-        """Open a log in a thread, because after a crash everything since the last checkpoint is read."""
-        return await self.disk.work(
+        # This needs a thread, because after a crash everything since the last checkpoint is read.
+        log = await self.disk.work(
             lambda: PartitionLog.open(
                 self.disk,
                 folder,
                 config,
                 clean=self.was_clean,
                 now_ms=now_ms,
-                repairable=repairable,
+                repairable=True,
                 synced_offset=synced_offset,
             )
         )
+        self.logs[key] = log
+        self.identities[key] = identity
+        return log
 
     async def _flush(self, logs: list[PartitionLog]) -> None:
         dirty = [log for log in logs if log.dirty]
@@ -300,24 +294,6 @@ class LogDirectory:
             return log.fence("create", error)
         self.logs[key], self.identities[key] = log, identity
         return _PendingLog(key, log, file)
-
-    async def open_extra(self, folder: str, config: LogConfig, *, now_ms: int, start_offset: int = 0) -> PartitionLog:
-        """Open a log that belongs to no topic (the metadata log), or create it; its content is durable on return.
-
-        Raises the errors of PartitionLog.open and `load`.
-        """
-        if self.disk.exists(f"{folder}/{IDENTITY_FILE}"):
-            log = await self._opened(folder, config, now_ms)
-            await self._flush([log])
-        else:
-            log = PartitionLog.create(self.disk, folder, config, start_offset, now_ms=now_ms)
-            try:
-                data = checkpoint.encode(b"{}", META_VERSION)
-                await self.disk.write_atomic(f"{folder}/{IDENTITY_FILE}", data)
-            except OSError as error:
-                raise log.fence("create", error) from error
-        self._extra.append(log)
-        return log
 
     async def delete_log(self, topic_id: str, partition: int) -> None:
         """Close a log at once and remove its files in the background. No error if there is none.
@@ -457,9 +433,7 @@ class LogDirectory:
         try:
             slots = asyncio.Semaphore(MAX_CONCURRENT_CLOSES)
             async with asyncio.TaskGroup() as group:
-                closing = [
-                    group.create_task(self._close_log(log, clean, slots)) for log in [*self.logs.values(), *self._extra]
-                ]
+                closing = [group.create_task(self._close_log(log, clean, slots)) for log in self.logs.values()]
             if clean and all(task.result() for task in closing):
                 content = self.clean_stop if broker_epoch < 0 else CleanStop(broker_epoch, self._log_ends())
                 await clean_stop.write(self.disk, content)

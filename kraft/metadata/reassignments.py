@@ -4,10 +4,7 @@ During a reassignment, the assignment is the target followed by the replicas to 
 partition_change, with the ISR change that adds the last new replica.
 """
 
-from collections.abc import Iterator
 from uuid import UUID
-
-from msgspec import Struct
 
 from ottla.kraft.metadata.assignments import check_replicas
 from ottla.kraft.metadata.draft import ControllerResult, Draft
@@ -17,27 +14,10 @@ from ottla.kraft.metadata.errors import (
     NoReassignmentInProgressError,
     Refusal,
 )
-from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
+from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.partition_change import RequestedReplicas
 from ottla.kraft.metadata.replies import AlteredReassignment, ReassignmentsAltered
 from ottla.kraft.metadata.requests import AlterPartitionReassignments, Reassignment
-
-
-class OngoingReassignment(Struct, frozen=True):
-    """A partition whose replicas are being replaced. replicas: all that have the partition now."""
-
-    topic: str
-    partition: int
-    replicas: tuple[int, ...]
-    adding: tuple[int, ...]
-    removing: tuple[int, ...]
-
-
-def ongoing_reassignments(image: MetadataImage) -> Iterator[OngoingReassignment]:
-    """Return the reassignments in progress, from the image of any node."""
-    for topic, number, partition in image.partitions():
-        if partition.reassigning:
-            yield OngoingReassignment(topic.name, number, partition.replicas, partition.adding, partition.removing)
 
 
 def alter_reassignments(draft: Draft, request: AlterPartitionReassignments) -> ControllerResult:

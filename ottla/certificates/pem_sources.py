@@ -49,16 +49,6 @@ class PemSources:
             missing = CHAIN_SOURCES if self._key else KEY_SOURCES
             raise CertificateError(f"{self._key or self._chain} is set, so {missing[1]} or {missing[2]} is needed, too")
 
-    @property
-    def has_key(self) -> bool:
-        """Whether a key with its certificate is configured."""
-        return bool(self._key)
-
-    @property
-    def has_trust(self) -> bool:
-        """Whether trusted CAs are configured."""
-        return bool(self._trust)
-
     def read_pems(self) -> PemTexts:
         """Read each file once. This blocks. Raises CertificateError."""
         texts = {key: self._text(key) for key in dict.fromkeys((self._key, self._chain, self._trust)) if key}

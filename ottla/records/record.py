@@ -141,11 +141,6 @@ class BatchBuilder:
         """The size of the batch so far in bytes, before compression."""
         return self._size
 
-    @property
-    def max_timestamp_ms(self) -> int:
-        """The largest timestamp so far, -1 if there are no records."""
-        return self._max_timestamp
-
     def build(
         self,
         *,

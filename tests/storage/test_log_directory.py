@@ -9,7 +9,8 @@ import pytest
 
 from ottla.lab.disk import SimDisk
 from ottla.storage.errors import DataDirectoryError, LogOfflineError
-from ottla.storage.log_directory import LogDirectory, LogIdentity, LogKey
+from ottla.storage.log_directory import METADATA_FOLDER, LogDirectory, LogIdentity, LogKey
+from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch, run, values_of
 from tests.support.log_directories import CONFIG, NEW, OLD, loaded
 
@@ -167,16 +168,15 @@ def test_creating_a_log_can_be_repeated_after_a_power_failure() -> None:
 
 def test_the_metadata_log_is_separate_from_the_partition_logs(disk: SimDisk) -> None:
     async def story() -> None:
-        directory = await loaded(disk)
-        log = await directory.open_extra("metadata", CONFIG, now_ms=NOW_MS, start_offset=1)
+        log = PartitionLog.create(disk, METADATA_FOLDER, CONFIG, 1, now_ms=NOW_MS)
         log.append_as_follower(batch(b"entry", base_offset=1, leader_epoch=1))
         await log.checkpoint()
         disk.crash()
         directory = await loaded(disk)
         assert not directory.logs
         assert not directory.failed
-        log = await directory.open_extra("metadata", CONFIG, now_ms=NOW_MS)
-        assert (log.local_start_offset, log.flushed_offset) == (1, 2)
+        log = PartitionLog.open(disk, METADATA_FOLDER, CONFIG, clean=False, now_ms=NOW_MS)
+        assert (log.local_start_offset, log.log_end_offset) == (1, 2)
         await directory.close()
 
     run(story())

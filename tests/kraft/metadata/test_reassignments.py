@@ -6,7 +6,6 @@ from ottla.errors import ErrorCode
 from ottla.kraft.metadata import replies
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.errors import Refusal
-from ottla.kraft.metadata.reassignments import OngoingReassignment, ongoing_reassignments
 from ottla.kraft.metadata.records import CLUSTER, ConfigResource
 from ottla.kraft.metadata.requests import AlterPartitionReassignments, Reassignment
 from tests.kraft.metadata.lab import Lab
@@ -33,13 +32,12 @@ def test_a_reassignment_completes_when_all_new_replicas_are_in_sync() -> None:
     lab = lab_with_topic()
     assert reassign(lab, 4, 5, 1) is None
     assert state(lab) == ((4, 5, 1, 2, 3), (1, 2, 3), (4, 5), (2, 3))
-    assert list(ongoing_reassignments(lab.image)) == [OngoingReassignment("t", 0, (4, 5, 1, 2, 3), (4, 5), (2, 3))]
     lab.propose_isr("t", (1, 2, 3, 4))
     assert lab.partition("t").reassigning
     lab.propose_isr("t", (1, 2, 3, 4, 5))
     assert state(lab) == ((4, 5, 1), (4, 5, 1), (), ())
     assert lab.partition("t").leader == 1, "the leader stays because it is one of the new replicas"
-    assert list(ongoing_reassignments(lab.image)) == []
+    assert not lab.partition("t").reassigning
 
 
 def test_replicas_can_be_removed_at_once() -> None:
