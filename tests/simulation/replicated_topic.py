@@ -15,10 +15,12 @@ from ottla.kraft.metadata.requests import (
 )
 from ottla.lab.sim_cluster import until
 from tests.simulation.brokers import TOPIC
-from tests.simulation.object_storage.backed_up import LIMIT_S, BackedUpCluster
+from tests.simulation.topic_cluster import TopicCluster
+
+LIMIT_S = 90.0
 
 
-class ReplicatedTopic(BackedUpCluster):
+class ReplicatedTopic(TopicCluster):
     @property
     def registration(self) -> PartitionRegistration:
         registration = self.broker.image.partition(TOPIC, 0)

@@ -19,8 +19,8 @@ from ottla.records.record import BatchBuilder
 from ottla.storage.errors import InvalidTimestampError
 from tests.simulation.brokers import TOPIC, connect_clients, create_topic, leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
-from tests.simulation.object_storage.backed_up import numbered
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.simulation.topic_cluster import numbered
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time

@@ -22,9 +22,10 @@ from ottla.records.batch import iter_headers
 from ottla.storage import log_checkpoint
 from ottla.storage.batch_scan import SECTOR_BYTES
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
-from tests.simulation.object_storage.backed_up import LIMIT_S, numbered
+from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.one_partition import batch
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.simulation.topic_cluster import numbered
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time

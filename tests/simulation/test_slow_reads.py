@@ -17,7 +17,8 @@ from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
 from tests.simulation.brokers import TOPIC, equal_logs, produce_once, until_in_sync
 from tests.simulation.chaos import random_faults, run_scenario
-from tests.simulation.transactions.clients import LIMIT_S, PARTITIONS, TransactionCluster, retried, transaction_cluster
+from tests.simulation.topic_cluster import retried
+from tests.simulation.transactions.clients import LIMIT_S, PARTITIONS, TransactionCluster, transaction_cluster
 from tests.storage.slow_disk import READ_S, record_blocking_reads
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds

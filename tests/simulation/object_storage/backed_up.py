@@ -3,36 +3,22 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from functools import partial
 from itertools import count
 from typing import Any
 from unittest.mock import patch
 
 from ottla import Admin
 from ottla.client.channels import CHANNELS
-from ottla.cluster.node.broker import Broker
 from ottla.cluster.object_storage.backups import garbage_collection
 from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
 from ottla.cluster.object_storage.keys import ObjectName, RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply
-from ottla.cluster.replication.partition import Partition, TopicIdPartition
-from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, Isolation
-from ottla.cluster.services.offsets import OffsetQuery
-from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
-from ottla.kraft.metadata.effective_config import topic_resource
-from ottla.kraft.metadata.records import CLUSTER
-from ottla.kraft.metadata.replies import ConfigsAltered, Reply, TopicsCreated
-from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, ControllerRequest, CreateTopics, NewTopic
 from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import until
-from ottla.records.record import BatchBuilder, Record
-from ottla.records.stream import decode_batches
-from ottla.storage.errors import OffsetOutOfRangeError
 from tests.cluster.security.authorization.secured import BOOTSTRAP
 from tests.simulation.brokers import TOPIC
-from tests.simulation.transactions.clients import TransactionCluster, retried
-from tests.support.callers import ANYBODY
+from tests.simulation.topic_cluster import TopicCluster, retried
 
 URL = "s3://bucket/prefix"
 LIMIT_S = 90.0
@@ -41,100 +27,7 @@ TIERED = SMALL_SEGMENTS | {"remote.storage.enable": "true", "local.retention.byt
 COMPACTED = SMALL_SEGMENTS | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"}
 
 
-class BackedUpCluster(TransactionCluster):
-    @property
-    def broker(self) -> Broker:
-        return max(self.brokers(), key=lambda broker: broker.image.offset)
-
-    def replica(self, topic: str = TOPIC, number: int = 0, broker: Broker | None = None) -> Partition:
-        broker = broker or self.leader(topic, number)
-        return broker.replicas.partitions[TopicIdPartition(broker.image.topics_by_name[topic].topic_id, number)]
-
-    async def change(self, request: ControllerRequest) -> Reply:
-        return await self.broker.admin.change(ANYBODY, request, None)
-
-    async def create(self, configs: dict[str, str], topic: str = TOPIC, partitions: int = 1) -> None:
-        reply = await self.change(CreateTopics(topics=(NewTopic(name=topic, partitions=partitions, configs=configs),)))
-        assert isinstance(reply, TopicsCreated)
-        if refusal := reply.topics[0].refusal:
-            raise refusal.to_error()
-        await self.offset_of(OffsetQuery.LATEST, topic=topic)
-
-    async def configure(self, values: dict[str, str], topic: str | None = TOPIC) -> None:
-        change = ConfigChange(resource=topic_resource(topic) if topic else CLUSTER, set=values)
-        reply = await self.change(AlterConfigs(changes=(change,)))
-        assert isinstance(reply, ConfigsAltered)
-        if refusal := reply.changes[0].refusal:
-            raise refusal.to_error()
-
-    async def append(self, batch: bytes, topic: str = TOPIC, number: int = 0) -> int:
-        """Make one attempt, and return the batch's offset."""
-        produce = self.leader(topic, number).produce
-        results = produce.append_records(ANYBODY, [PartitionBatches(topic, number, batch)], ACKS_ALL)
-        await produce.wait_for_replicas(results, 5.0)
-        if results[0].error is not None:
-            raise results[0].error
-        return results[0].base_offset
-
-    async def write(self, *values: object, key: str = "k", topic: str = TOPIC, number: int = 0, at_ms: int = 0) -> int:
-        """Write one batch, and return its offset. None is a tombstone."""
-        builder = BatchBuilder()
-        for value in values:
-            builder.append(
-                at_ms or self.wall_ms() + min(node.clock_off_ms for node in self.nodes),
-                key.encode(),
-                None if value is None else str(value).encode(),
-            )
-        batch = builder.build()
-        return await retried(lambda: self.append(batch, topic, number))
-
-    async def fill(self, offsets: range, topic: str = TOPIC, number: int = 0) -> None:
-        """Write records whose values are their offsets, two in each batch."""
-        for offset in offsets[::2]:
-            assert await self.write(offset, offset + 1, topic=topic, number=number) == offset
-
-    async def fetch_once(
-        self, offset: int, topic: str = TOPIC, number: int = 0, isolation: Isolation = Isolation.READ_COMMITTED
-    ) -> Fetched:
-        position, reader = FetchPosition(topic, number, offset, -1, 1 << 20), FetchClient(isolation=isolation)
-        fetch = self.leader(topic, number).fetch.fetch
-        (fetched,) = await fetch(ANYBODY, [position], max_wait_s=0, min_bytes=1, max_bytes=1 << 20, reader=reader)
-        if fetched.error is not None:
-            raise fetched.error
-        return fetched
-
-    async def offset_of(self, query: OffsetQuery, at_ms: int = -1, topic: str = TOPIC, number: int = 0) -> int:
-        async def attempt() -> int:
-            result = await self.leader(topic, number).offsets.find(ANYBODY, topic, number, query, at_ms)
-            if result.error is not None:
-                raise result.error
-            return result.offset
-
-        return await retried(attempt)
-
-    async def records(self, topic: str = TOPIC, number: int = 0) -> list[Record]:
-        """Return the committed records, as a client reads them."""
-        offset = await self.offset_of(OffsetQuery.EARLIEST, topic=topic, number=number)
-        await self.offset_of(OffsetQuery.LATEST, topic=topic, number=number)
-        records: list[Record] = []
-        try:
-            while (fetched := await retried(partial(self.fetch_once, offset, topic, number))).batches:
-                records += (record for record in decode_batches(fetched.batches) if record.offset >= offset)
-                offset = fetched.next_offset
-        except OffsetOutOfRangeError:
-            # Retention may overtake a reader.
-            assert offset < await self.offset_of(OffsetQuery.EARLIEST, topic=topic, number=number)
-            return await self.records(topic, number)
-        return records
-
-    async def read(self, topic: str = TOPIC, number: int = 0) -> dict[int, str]:
-        return {record.offset: (record.value or b"").decode() for record in await self.records(topic, number)}
-
-    async def delete_before(self, offset: int, topic: str = TOPIC, number: int = 0) -> None:
-        deletion = await self.leader(topic, number).delete_records.delete(ANYBODY, topic, number, offset)
-        if deletion.error is not None:
-            raise deletion.error
-
+class BackedUpCluster(TopicCluster):
     async def until_remote(self, offset: int, number: int = 0) -> None:
         """Wait until no live node has a record before this offset on its disk."""
 
@@ -202,22 +95,11 @@ class BackedUpCluster(TransactionCluster):
             self.stores.objects[key] = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :], modified_ms
         return range(name.base_offset, name.end_offset)
 
-    async def restart_all(self) -> None:
-        """Cut the power of all nodes, which also empties their caches."""
-        await self.cut_power(*self.ids)
-        await self.start(*self.ids)
-        await self.offset_of(OffsetQuery.LATEST)
-
     def objects(self) -> list[str]:
         """Return the objects with this cluster's records, by offset."""
         folder = f"/logs/{self.broker.image.cluster_id}/"
         names = {key: name for key in self.stores.objects if folder in key and (name := ObjectName.parse(key))}
         return sorted(names, key=names.__getitem__)
-
-
-def numbered(offsets: range) -> dict[int, str]:
-    """Return what `fill` writes."""
-    return {offset: str(offset) for offset in offsets}
 
 
 @asynccontextmanager

@@ -33,9 +33,9 @@ from tests.simulation.object_storage.backed_up import (
     URL,
     backed_up_cluster,
     collect_garbage,
-    numbered,
     restored,
 )
+from tests.simulation.topic_cluster import numbered
 
 pytestmark = pytest.mark.virtual_time
 

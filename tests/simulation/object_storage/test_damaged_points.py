@@ -21,9 +21,9 @@ from tests.simulation.object_storage.backed_up import (
     BackedUpCluster,
     backed_up_cluster,
     collect_garbage,
-    numbered,
     restored,
 )
+from tests.simulation.topic_cluster import numbered
 
 pytestmark = pytest.mark.virtual_time
 

@@ -20,9 +20,9 @@ from tests.simulation.object_storage.backed_up import (
     backed_up_cluster,
     collect_garbage,
     connected,
-    numbered,
     restored,
 )
+from tests.simulation.topic_cluster import numbered
 from tests.simulation.transactions.clients import RawProducer
 
 pytestmark = pytest.mark.virtual_time

@@ -25,10 +25,10 @@ from tests.simulation.object_storage.backed_up import (
     BackedUpCluster,
     backed_up_cluster,
     collect_garbage,
-    numbered,
     restored,
 )
-from tests.simulation.transactions.clients import RawProducer, retried
+from tests.simulation.topic_cluster import numbered, retried
+from tests.simulation.transactions.clients import RawProducer
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time

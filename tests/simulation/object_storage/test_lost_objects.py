@@ -21,9 +21,9 @@ from tests.simulation.object_storage.backed_up import (
     URL,
     BackedUpCluster,
     backed_up_cluster,
-    numbered,
     restored,
 )
+from tests.simulation.topic_cluster import numbered
 
 pytestmark = pytest.mark.virtual_time
 

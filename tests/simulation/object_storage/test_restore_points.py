@@ -13,15 +13,8 @@ from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError
 from ottla.lab.sim_cluster import until
 from tests.simulation.brokers import TOPIC, connect_clients
-from tests.simulation.object_storage.backed_up import (
-    COMPACTED,
-    LIMIT_S,
-    TIERED,
-    URL,
-    backed_up_cluster,
-    numbered,
-    restored,
-)
+from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S, TIERED, URL, backed_up_cluster, restored
+from tests.simulation.topic_cluster import numbered
 from tests.simulation.transactions.clients import RawProducer
 
 pytestmark = pytest.mark.virtual_time

@@ -10,7 +10,8 @@ from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_cluster import until
 from ottla.object_store.limited_store import THROTTLED_MAX_S, LimitedStore
 from ottla.object_store.store import ObjectStoreError
-from tests.simulation.object_storage.backed_up import URL, BackedUpCluster, backed_up_cluster, numbered, restored
+from tests.simulation.object_storage.backed_up import URL, BackedUpCluster, backed_up_cluster, restored
+from tests.simulation.topic_cluster import numbered
 
 pytestmark = pytest.mark.virtual_time
 

@@ -25,8 +25,8 @@ from tests.simulation.object_storage.backed_up import (
     TIERED,
     BackedUpCluster,
     backed_up_cluster,
-    numbered,
 )
+from tests.simulation.topic_cluster import numbered
 from tests.simulation.transactions.clients import RawProducer
 from tests.support.callers import ANYBODY
 

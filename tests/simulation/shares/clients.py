@@ -31,7 +31,8 @@ from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from ottla.wire.schema import Request, Response
 from tests.simulation.brokers import TOPIC, create_topic, produce_once, settled
 from tests.simulation.object_storage.backed_up import URL, BackedUpCluster
-from tests.simulation.transactions.clients import LIMIT_S, retried
+from tests.simulation.topic_cluster import retried
+from tests.simulation.transactions.clients import LIMIT_S
 from tests.support.callers import ANYBODY
 
 GROUP = "queue"

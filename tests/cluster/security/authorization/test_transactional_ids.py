@@ -11,7 +11,7 @@ from ottla.wire.messages.describe_transactions import DescribeTransactionsReques
 from ottla.wire.messages.list_transactions import ListTransactionsRequest
 from ottla.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tests.cluster.security.authorization.secured import TOPIC, allow, secured_node
-from tests.simulation.transactions.clients import retried
+from tests.simulation.topic_cluster import retried
 from tests.support.error_codes import codes
 
 
