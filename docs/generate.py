@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from docs import messages, openapi, transcripts
+from docs import messages, openapi, tour, transcripts
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.settings.node_config import NOT_KEYS, NodeConfig
 from ottla.cluster.settings.sources import environment_name
@@ -301,6 +301,7 @@ if __name__ == "__main__":
         RIGHTS: rights_page(),
         messages.TARGET: messaging_page(),
         openapi.TARGET: openapi.openapi_document(),
+        tour.TARGET: tour.tour_page(),
         transcripts.TARGET: transcripts.transcripts_page(),
     }
     for path, text in pages.items():

@@ -11,7 +11,7 @@ import pytest
 import typer.main
 from typer.testing import CliRunner
 
-from docs import messages, openapi
+from docs import messages, openapi, tour
 from docs.generate import INDEX, KAFKA, RIGHTS, TARGET, document, index_page, kafka_page, messaging_page, rights_page
 from ottla.cli.main.program import app
 from tests.compat.clients.programs import QUIX
@@ -43,10 +43,17 @@ def test_tests_that_documents_name_exist() -> None:
     assert not missing
 
 
+def test_the_excerpts_in_the_tour_match_the_source() -> None:
+    page = tour.TARGET.read_text("utf-8")
+    assert len(tour.EXCERPT.findall(page)) == len(BLOCK.findall(page)) == 6, "the page promises six generated excerpts"
+    assert page == tour.tour_page(), "run `make docs`, and check that the text still describes the code"
+
+
 def test_the_names_in_the_tour_exist_in_their_files() -> None:
-    tour = ROOT / "docs/concepts/tour.md"
-    stops = re.findall(r"^\d+\. \[(\S+)\]\(\.\./\.\./\1\)(.*(?:\n .*)*)", tour.read_text("utf-8"), re.MULTILINE)
-    assert len(stops) == 14 + 5, "the page says that it has fourteen files and five stages"
+    prose = BLOCK.sub("", tour.TARGET.read_text("utf-8"))
+    # A stop begins with the link to its file, and ends at the next heading or list item.
+    stops = re.findall(r"\[(\S+)\]\(\.\./\.\./\1\)(.*?)(?=\n#|\n\d+\. )", prose, re.DOTALL)
+    assert len(stops) == 15 + 5, "the page says that it has fifteen files and five stages"
     missing = []
     for path, text in stops:
         with tokenize.open(ROOT / path) as source:
