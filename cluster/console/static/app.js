@@ -95,8 +95,8 @@ function Console() {
       <${Header} sections=${sections} />
       <main id="main" tabindex="-1" class=${lostAt ? "stale" : ""}>
         ${lostAt > 0 &&
-        html`<${Notice} tone="warning" role="alert" title=${status ? sentence(message) : `Node ${node_id} does not answer.`}>
-          The last update was <${Ago} ms=${lostAt} />. This page continues as soon as a node answers.
+        html`<${Notice} tone="warning" role="alert" title=${status ? sentence(message) : `Node ${node_id} is not responding.`}>
+          The last update was <${Ago} ms=${lostAt} />. This page resumes as soon as a node responds.
         <//>`}
         <${CurrentPage} key=${key} />
         <${Toasts} />

@@ -24,7 +24,7 @@ export function Login() {
       <${Field} label="Password" name="password" type="password" autocomplete="current-password" required />
       <${Failure} error=${error} />
       <button class="primary" disabled=${busy}>Log in</button>
-      <p class="hint">Use a user of the cluster. An administrator adds one with <code>ottla users create NAME</code>.</p>
+      <p class="hint">Log in as one of the cluster's users. An administrator can add one with <code>ottla users create NAME</code>.</p>
     </form>
   </main>`;
 }

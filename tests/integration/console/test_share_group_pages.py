@@ -58,7 +58,7 @@ def test_a_share_group_is_shown_reset_and_deleted(cluster: LocalCluster, tab: Co
             tab.check_page()
         dialog = open_dialog(page, "Reset offsets")
         click(dialog, "Dry run")
-        expect(dialog).to_contain_text("also those that were acknowledged")
+        expect(dialog).to_contain_text("including those that were already acknowledged")
         submit(dialog, "Reset the offsets")
         expect(page.locator(".stats")).to_contain_text(re.compile(r"Lag\s*10\s*records"))
         open_dialog(page, "Delete offsets").get_by_label("Topic").select_option("jobs")

@@ -252,7 +252,7 @@ def test_retries_and_dead_letters_reach_the_handler(cluster: LocalCluster, tab: 
         submit(open_dialog(page, "Redrive all 1"), "Redrive")
         app.wait_until_handled(["edited", "ed", "ann"])
 
-        page.get_by_role("link", name="Its retries").click()
+        page.get_by_role("link", name="Group's retries").click()
         click(rows(page, "Retries").filter(has_text="bob"), "Retry now")
         app.wait_until_handled(["edited", "ed", "ann", "bob"])
 
@@ -271,7 +271,7 @@ def test_all_matching_retries_are_given_up_or_retried(cluster: LocalCluster, tab
         click(page, "Retry all 2 now")
         expect(rows(page, "Retries")).to_have_count(0)
         assert sorted(app.handled()) == ["cy", "di"]
-        page.get_by_role("link", name="Its dead letters").click()
+        page.get_by_role("link", name="Group's dead letters").click()
         expect(rows(page, "Dead letters")).to_have_text([re.compile("ann|bob")] * 2)
 
 

@@ -43,7 +43,7 @@ def test_records_are_labeled_and_a_waiting_group_names_the_transaction(cluster: 
             assert download.json()["value"] == "apple"
             tab.visit(address, "/groups/billing")
             expect(page.get_by_text("wait for transaction payments-1 of producer")).to_be_visible()
-            expect(page.get_by_text("This group waits for an open transaction.")).to_be_visible(
+            expect(page.get_by_text("This group is waiting for an open transaction.")).to_be_visible(
                 timeout=(40 + LIMIT_S) * 1000
             )
             tab.visit(address, "/topics/orders/messages?partition=0&offset=2")

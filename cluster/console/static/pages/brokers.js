@@ -25,7 +25,7 @@ function Share({ value, label, title }) {
 
 function Lease({ status }) {
   if (!status.lease_left_ms) return html`<span class="toned critical">expired</span>`;
-  return html`<span title="It ends in ${duration(status.lease_left_ms)} unless the controller renews it">held</span>`;
+  return html`<span title="It expires in ${duration(status.lease_left_ms)} unless the controller renews it">held</span>`;
 }
 
 const NODE_COLUMNS = [
@@ -39,7 +39,7 @@ const NODE_COLUMNS = [
   { key: "logs", label: "Logs", numeric: true, value: (row) => row.status?.logs_bytes, cell: ofStatus((status) => bytes(status.logs_bytes)) },
   { key: "disk", label: "Disk", value: (row) => diskUsed(row.status), cell: ofStatus((status, row) => html`<${Share} value=${diskUsed(status)}
     label="Disk of node ${row.node_id}" title="${bytes(status.disk_free_bytes)} of ${bytes(status.disk_total_bytes)} are free" />`) },
-  { key: "cpu", label: "CPU", hint: "Of one core", value: (row) => row.status?.cpu,
+  { key: "cpu", label: "CPU", hint: "Percentage of one core", value: (row) => row.status?.cpu,
     cell: ofStatus((status, row) => html`<${Share} value=${status.cpu} label="CPU of node ${row.node_id}" />`) },
   { key: "memory", label: "Memory", numeric: true, value: (row) => row.status?.memory_bytes, cell: ofStatus((status) => bytes(status.memory_bytes)) },
 ];
@@ -47,7 +47,7 @@ const NODE_COLUMNS = [
 const PROCESS_COLUMNS = [
   { key: "node_id", label: "Node", cell: (row) => html`<b>Node ${row.node_id}</b>` },
   { key: "version", label: "Version", cell: ofStatus((status) => status.version) },
-  { key: "up", label: "Up for", cell: ofStatus((status) => duration(Math.max(now() - status.started_ms, 0))) },
+  { key: "up", label: "Uptime", cell: ofStatus((status) => duration(Math.max(now() - status.started_ms, 0))) },
   { key: "rack", label: "Rack", format: (rack) => rack || UNKNOWN },
   { key: "clock", label: "Clock", cell: ({ clock_off_ms: off, status }) =>
     off ? html`<span class="toned warning">${duration(Math.abs(off))} ${off > 0 ? "ahead" : "behind"}</span>` : status ? "agrees" : UNKNOWN },
@@ -60,7 +60,7 @@ function LagCell({ pair, isSlow, follower }) {
   // A leader learns nothing more from a follower that is gone, and without a controller it keeps it in the ISR.
   if (!pair || (!pair.out_of_sync && follower.condition === "unreachable")) return html`<td class="muted">${UNKNOWN}</td>`;
   const [main, rest] = pair.out_of_sync
-    ? [`${number(pair.out_of_sync)} out of sync`, `${compact(pair.lag)} records behind`]
+    ? [`${number(pair.out_of_sync)} out of sync`, `${compact(pair.lag)} ${pair.lag === 1 ? "record" : "records"} behind`]
     : [pair.lag ? `${compact(pair.lag)} behind` : "caught up", pair.lag ? duration(pair.lag_ms) : plural(pair.partitions, "partition")];
   return html`<td class="pair ${isSlow ? "warning" : "neutral"}"><b>${main}</b><span>${rest}</span></td>`;
 }
@@ -85,13 +85,13 @@ function Warnings({ data: { brokers, slow_followers: slow } }) {
   return brokers.map(({ node_id: id, status, condition }) => {
     const pairs = slow.filter((each) => each.follower === id);
     if (condition === "unreachable") {
-      return html`<${Notice} tone="critical" title="Node ${id} does not answer." command="ottla cluster check --wait 30s">Start it, and wait until it is in sync.<//>`;
+      return html`<${Notice} tone="critical" title="Node ${id} is not responding." command="ottla cluster check --wait 30s">Start it, and wait until it is in sync.<//>`;
     }
-    if (status?.not_serving) return html`<${Notice} tone="warning" title="Node ${id} does not serve.">${sentence(status.not_serving)}<//>`;
+    if (status?.not_serving) return html`<${Notice} tone="warning" title="Node ${id} is not serving clients.">${sentence(status.not_serving)}<//>`;
     if (!pairs.length) return null;
     const lag = pairs.reduce((sum, each) => sum + each.lag, 0);
-    return html`<${Notice} tone="warning" title="Node ${id} follows slowly.">
-      It is ${plural(lag, "record")} behind node ${pairs.map((each) => each.leader).join(" and ")}. Check its disk, its processor and its network.
+    return html`<${Notice} tone="warning" title="Node ${id} is replicating slowly.">
+      It is ${plural(lag, "record")} behind node ${pairs.map((each) => each.leader).join(" and ")}. Check its disk, CPU and network.
     <//>`;
   });
 }
@@ -113,14 +113,14 @@ const ISR_COLUMNS = [
 export default function Brokers() {
   const brokers = useLive("/brokers");
   const isr = useLive(ISR_EVENTS);
-  const noChanges = html`<${Empty} title="No changes">The nodes that answer have seen no replica leave or join an ISR since they started.<//>`;
+  const noChanges = html`<${Empty} title="No changes">No reachable node has seen a replica leave or join an ISR since it started.<//>`;
   const byNode = (row) => row.node_id;
   return html`<${Page} title="Nodes">
     <${Loaded} result=${brokers}>
       ${(data) => html`<${Warnings} data=${data} />
         <${Card} flush><${Table} label="Nodes" columns=${NODE_COLUMNS} rows=${data.brokers} rowKey=${byNode} sort="node_id" /><//>
         <div class="columns">
-          <${Card} title="Follower lag" note="The records that each follower lacks, in all partitions of a leader." flush><${LagMatrix} data=${data} /><//>
+          <${Card} title="Follower lag" note="How many records each follower is behind, summed over all partitions of a leader." flush><${LagMatrix} data=${data} /><//>
           <${Card} title="ISR history" note="Replicas that have left or joined the in-sync replicas." flush>
             <div class="isr-history"><${Loaded} result=${isr}>
               ${({ events }) => html`<${Table} label="ISR history" columns=${ISR_COLUMNS} rows=${events} empty=${noChanges}

@@ -73,7 +73,7 @@ function Connections({ data: { clients, unlisted, missing_nodes } }) {
   const wanted = (useQuery()[0].q ?? "").toLowerCase();
   const rows = clients.filter((each) => [each.client_id, each.software, each.principal, ...each.hosts].join(" ").toLowerCase().includes(wanted));
   const empty = wanted ? html`<${Empty} title="No client matches" />` : html`<${Empty} title="No clients" unknown=${missing_nodes.length > 0} command="ottla consume TOPIC" />`;
-  const note = `Kafka connections, and gRPC connections with an open stream.${unlisted ? ` ${number(unlisted)} more are not listed.` : ""}`;
+  const note = `Kafka connections, and gRPC connections with an open stream.${unlisted ? ` ${plural(unlisted, "more is", "more are")} not listed.` : ""}`;
   return html`<${Card} title="Connections" note=${note} actions=${html`<${Search} label="Find a client" />`} flush>
     <${Table} label="Connections" columns=${CLIENT_COLUMNS} rows=${rows} sort="-connections" empty=${empty}
       rowKey=${(row) => keyOf(row.client_id, row.software, row.principal, row.listener)} />
@@ -83,8 +83,8 @@ function Connections({ data: { clients, unlisted, missing_nodes } }) {
 function Quotas({ quotas }) {
   const rows = (quotas ?? []).flatMap(({ entity, rates }) => Object.entries(rates).map(([quota, rate]) => ({ entity, quota, rate })));
   const command = "ottla kafka-configs --bootstrap-server HOST:PORT --client NAME --alter --add-config producer_byte_rate=1000000";
-  const empty = quotas ? html`<${Empty} title="No quotas" command=${command} />` : html`<${Empty} title="You may not describe quotas" />`;
-  return html`<${Card} title="Quotas" note="A node delays the clients that exceed one." flush>
+  const empty = quotas ? html`<${Empty} title="No quotas" command=${command} />` : html`<${Empty} title="You do not have permission to see quotas" />`;
+  return html`<${Card} title="Quotas" note="Clients that exceed a quota are throttled." flush>
     <${Table} label="Quotas" columns=${QUOTA_COLUMNS} rows=${rows} rowKey=${(row) => keyOf(row.entity, row.quota)} empty=${empty} />
   <//>`;
 }
@@ -107,7 +107,7 @@ function Activity({ data }) {
         rowKey=${(row) => keyOf(row.node_id, row.quota, row.user, row.client_id)} />
     <//>`}
     <div class="columns">
-      <${Card} title="Errors" note="In the last hour, one for each request or partition that has failed." flush>
+      <${Card} title="Errors" note="Errors in the last hour, counted once per failed request or partition." flush>
         <${Table} label="Errors" columns=${ERROR_COLUMNS} rows=${errors} rowKey=${(row) => row.code} empty=${html`<${Empty} title="No errors" unknown=${isPartial} />`} />
       <//>
       <${Quotas} quotas=${data.quotas} />

@@ -36,10 +36,10 @@ const COLUMNS = [
 ];
 
 function Overview() {
-  const empty = (coverage) => html`<${Empty} title="No dead letter waits." unknown=${parts.isPartial(coverage)} command="ottla new my-app">
-    The handlers of an ottla.App give up a record after its last attempt. It then waits here until somebody redrives or discards it.
+  const empty = (coverage) => html`<${Empty} title="There are no open dead letters." unknown=${parts.isPartial(coverage)} command="ottla new my-app">
+    The handlers of an ottla.App give up on a record after its last attempt. It then waits here until somebody redrives or discards it.
   <//>`;
-  return html`<${Page} title="Dead letters" subtitle="Records that handlers have given up. Choose a group to inspect, edit and redrive them.">
+  return html`<${Page} title="Dead letters" subtitle="Records that handlers have given up on. Choose a group to inspect, edit and redrive them.">
     <${Loaded} result=${useLive("/dead-letters")}>
       ${({ groups, coverage }) => html`<${parts.Coverage} coverage=${coverage} command="ottla dead-letters list GROUP" />
         <${Card} flush>
@@ -52,7 +52,7 @@ function Overview() {
 function Paging({ list: { rows, matching, next_start }, start }) {
   if (rows.length === matching) return null;
   return html`<div class="row">
-    <span class="muted">This page has ${number(rows.length)} of ${number(matching)}, the oldest first.</span>
+    <span class="muted">Showing ${number(rows.length)} of ${number(matching)}, oldest first.</span>
     ${start && html`<a class="button" href=${parts.changedUrl({ start: "" })}>First page</a>`}
     ${next_start !== null && html`<a class="button" href=${parts.changedUrl({ start: next_start })}>Next page</a>`}
   </div>`;
@@ -79,7 +79,7 @@ function OfGroup({ group }) {
     <button type="button" class="primary" disabled=${!result.isCurrent} onClick=${() => setVerdict("redrive")}>Redrive ${which}</button>`;
   const empty = html`<${Empty} title="There is no ${status} dead letter${parts.describeFilter(filter)}${start ? " on this page" : ""}."
     unknown=${list && parts.isPartial(list.coverage)} />`;
-  return html`<${parts.GroupFailuresPage} group=${group} kind="Dead letters" other=${{ label: "Its retries", href: "/retries" }} actions=${actions}>
+  return html`<${parts.GroupFailuresPage} group=${group} kind="Dead letters" other=${{ label: "Group's retries", href: "/retries" }} actions=${actions}>
     <${Loaded} result=${result}>
       ${() => html`<${parts.Filters} list=${list}>
           <${Choice} label="Status" options=${STATUSES} value=${status} onChange=${(each) => setQuery({ status: each, start: "" })} />

@@ -26,7 +26,7 @@ function Selected({ failover }) {
       <${Stat} label="Duration" value=${duration(failover.duration_ms)} note="until the last step below" />
       <${Stat} label="New leaders after" value=${duration(elected_ms && elected_ms - began_ms)} note="partitions moved: ${number(moved)}" />
       <${Stat} label="Longest ack gap" value=${duration(gap_ms)} note="of partitions that were receiving records" />
-      <${Stat} label="Refused batches" value=${number(refused)} note="producers send them again" />
+      <${Stat} label="Refused batches" value=${number(refused)} note="producers retry them" />
       ${leaderless > 0 && html`<${Stat} label="Left without a leader" value=${number(leaderless)} tone="critical" />`}
     <//>
     <${Card} title=${failoverTitle(failover)} note=${dateTime(began_ms, { millis: true })}>
@@ -38,7 +38,7 @@ function NoFailovers() {
   const { lab_enabled } = useSession();
   return html`<${Card}>
     <${Empty} title="No failover since these nodes started." command=${lab_enabled ? undefined : "ottla demo"}>
-      When a node dies, falls silent or shuts down, this page draws how the others take over.${" "}
+      When a node dies, stops responding or shuts down, this page shows how the others take over.${" "}
       ${lab_enabled ? html`<a href="/lab">Kill a node in the lab</a> to see one.` : "The demo shows one on a cluster of its own."}
     <//>
   <//>`;
@@ -50,7 +50,7 @@ export default function Failovers() {
   return html`<${Page} title="Failovers" subtitle="The nodes measure each step, and keep the latest failovers in memory.">
     <${Loaded} result=${result}>
       ${({ failovers, selected }) => html`
-        ${id && !selected && html`<${Notice} tone="warning" title="The nodes no longer know this failover." />`}
+        ${id && !selected && html`<${Notice} tone="warning" title="This failover is no longer in the nodes' history." />`}
         ${selected && html`<${Selected} failover=${selected} />`}
         ${failovers.length
           ? html`<${Card} title="Latest failovers" flush>

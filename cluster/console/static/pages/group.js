@@ -17,9 +17,9 @@ const HISTORY_EVERY_MS = 5000;
 const NAMED_MAX = 3;
 const HEADLINES = {
   Stuck: "This group is stuck.",
-  "Handlers fail": "The handlers of this group fail.",
-  "No members": "Nobody reads for this group.",
-  "Open transaction": "This group waits for an open transaction.",
+  "Handlers failing": "The handlers of this group are failing.",
+  "No members": "This group has no active consumers.",
+  "Open transaction": "This group is waiting for an open transaction.",
   "Lag unknown": "The lag of this group is unknown.",
   Behind: "This group is more than a minute behind.",
   "Falling behind": "This group is falling behind.",
@@ -81,8 +81,8 @@ function StuckMembers({ rows }) {
   const others = rows.length - named.flat().length;
   const place = (row, index, all) => html`${index > 0 && (index < all.length - 1 ? ", " : " and ")}
     <a class="nowrap" href=${nextRecord(row)}>offset ${row.committed_offset} of ${keyOf(row)}</a>`;
-  return html`${named.map((own) => html`<p>Member ${nameOf(own[0].member)} at ${own[0].member.host} does not get past ${own.map(place)}.</p>`)}
-    ${others > 0 && html`<p>${plural(others, "other partition does", "other partitions do")} not move either.</p>`}
+  return html`${named.map((own) => html`<p>Member ${nameOf(own[0].member)} at ${own[0].member.host} is stuck at ${own.map(place)}.</p>`)}
+    ${others > 0 && html`<p>${plural(others, "other partition is", "other partitions are")} also stuck.</p>`}
     <p class="hint">A member may still be processing a record, be paused, or fail to commit.</p>`;
 }
 
@@ -108,7 +108,7 @@ function Figures({ group, summary }) {
       note=${unknown_lags ? `unknown in ${plural(unknown_lags, "partition")}` : lag === null ? "no committed offsets" : `records${change}`} />
     <${Stat} label="Behind by" value=${duration(behindMs(summary))} note="age of the oldest unread record" />
     <${Stat} label="Caught up" value=${lag === 0 ? "Yes" : isCatchingUp ? `in ${duration(caught_up_in_s * 1000)}` : UNKNOWN}
-      note=${lag > 0 && (isCatchingUp ? "at the rate of the last minute" : trend !== "unknown" && "the lag does not fall")} />
+      note=${lag > 0 && (isCatchingUp ? "at the rate of the last minute" : trend !== "unknown" && "the lag is not decreasing")} />
     ${!summary.is_share &&
     html`<${Stat} label="Retries" value=${number(retries)} tone=${retries ? "warning" : ""} note=${html`<a href=${failures("/retries")}>Show retries</a>`} />
       <${Stat} label="Dead letters" value=${number(dead_letters)} tone=${dead_letters ? "warning" : ""}

@@ -3,7 +3,7 @@ import { request } from "../ui/api.js";
 import { Chart } from "../ui/chart.js";
 import { Ago, Badge, Card, Choice, Empty, Loaded, Page, Stat, ToneIcon } from "../ui/components.js";
 import { ActionButton } from "../ui/dialog.js";
-import { duration, number } from "../ui/format.js";
+import { duration, number, plural } from "../ui/format.js";
 import { now, useLive } from "../ui/live.js";
 import { useQuery, withQuery } from "../ui/location.js";
 import { html, loadStyles, useEffect, useStore } from "../ui/preact.js";
@@ -17,10 +17,10 @@ const CHART_MS = 30_000;
 const DOTS_MAX = 36;
 const RATES = [DEFAULT_RATE, 1000, 5000];
 const FAULTS = {
-  kill: { button: "Kill", state: "Killed", hint: "End the process at once. It starts again after a few seconds." },
+  kill: { button: "Kill", state: "Killed", hint: "Kill the process immediately. It restarts after a few seconds." },
   pause: { button: "Pause", state: "Paused", hint: "Freeze the process for 5 s, with SIGSTOP." },
   isolate: { button: "Isolate", state: "Isolated", hint: "Cut the node off from the other nodes for 8 s. Clients still reach it." },
-  slow: { button: "Slow down", state: "Slow", hint: "Delay all that the node sends to other nodes by 100 ms, for 15 s." },
+  slow: { button: "Slow down", state: "Slow", hint: "Delay everything that the node sends to other nodes by 100 ms, for 15 s." },
 };
 
 /** Returns the tone and the text for the state of a node. */
@@ -40,7 +40,7 @@ function Replicas({ leads, in_sync, replicas }) {
   return html`<div class="replicas" aria-hidden="true">
       ${Array.from({ length: Math.ceil(replicas / size) }, (_, index) => html`<i class=${kind(index * size)} />`)}
     </div>
-    <p class="hint">Leads <b>${number(leads)}</b> of ${number(replicas)} partitions, in sync for ${number(in_sync)}</p>`;
+    <p class="hint">Leads <b>${number(leads)}</b> of ${plural(replicas, "partition")}, in sync for ${number(in_sync)}</p>`;
 }
 
 function NodeCard({ node, isLeader, mayAct }) {
@@ -96,7 +96,7 @@ function LoadCard({ chosen, onChoose, marks, mayAct }) {
   return html`<${Card} title="Load" note=${note} actions=${mayAct && actions}>
     ${samples.length
       ? html`<${LoadFigures} samples=${samples} marks=${marks} />`
-      : html`<p class="lab-load waiting muted" role="status">${rate ? "The producer is starting…" : "Start the load to see what a client notices of a fault."}</p>`}
+      : html`<p class="lab-load waiting muted" role="status">${rate ? "The producer is starting…" : "Start the load to see how a fault affects a client."}</p>`}
   <//>`;
 }
 
@@ -128,7 +128,7 @@ export default function Lab() {
   const killLeader = () => applyFault({ node_id: leader.node_id, fault: "kill" }, load.value.rate ?? rate);
   const action = html`<${ActionButton} class="primary danger" disabled=${!canKill} action=${killLeader}>Kill the leader<//>`;
   const marks = failovers?.failovers.map((each) => ({ ms: each.began_ms })) ?? [];
-  return html`<${Page} title="Lab" subtitle="Break a node and watch the others take over. Every fault ends by itself." actions=${mayAct && action}>
+  return html`<${Page} title="Lab" subtitle="Break a node and watch the others take over. Every fault ends automatically." actions=${mayAct && action}>
     <${Loaded} result=${lab}>
       ${({ nodes }) => html`<div class="columns narrow">
           ${nodes.map((node) => html`<${NodeCard} key=${node.node_id} node=${node} isLeader=${node === leader} mayAct=${mayAct} />`)}

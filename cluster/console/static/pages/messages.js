@@ -67,7 +67,7 @@ function Remarks({ state: { last, problems, skipped, error, isSearching }, query
     html`<${Notice} tone="warning">Skipped ${plural(skipped, "record")}: more have arrived than the page can show. A search reads all of them.<//>`}
     ${problems?.filter_failures > 0 &&
     html`<${Notice} tone="neutral">
-      The filter has no result for ${plural(problems.filter_failures, "record")}, which therefore do not match: ${visible(sentence(problems.filter_reason))}
+      Skipped ${plural(problems.filter_failures, "record")} for which the filter could not be evaluated: ${visible(sentence(problems.filter_reason))}
     <//>`}
     ${problems?.unreadable > 0 &&
     html`<${Notice} tone="warning">${plural(problems.unreadable, "record")} cannot be read: ${sentence(problems.unreadable_reason)}<//>`}`;

@@ -51,7 +51,7 @@ export function ProduceDialog({ topic, original, onSent, onClose }) {
       <//>
     </div>
     <${Field} as="textarea" name="value" label="Value" rows="10" disabled=${format === "null"} defaultValue=${original?.value.text} />
-    <${Field} as="textarea" name="headers" label="Headers" rows="2" hint="One on each line, as name=value."
+    <${Field} as="textarea" name="headers" label="Headers" rows="2" hint="One per line, as name=value."
       defaultValue=${original?.headers.map((each) => `${each.name}=${each.value.text}`).join("\n")} />
   <//>`;
 }
@@ -62,7 +62,7 @@ export function DownloadDialog({ url, selection, onClose }) {
     Object.assign(document.createElement("a"), { href: withQuery(url, { ...selection, ...values }), download: "" }).click();
   }
   return html`<${FormDialog} title="Download records" submit="Download" onSubmit=${download} onClose=${onClose}>
-    <p>The file has the records that match the search, ${selection.order} first, also those that the list does not show yet.</p>
+    <p>The file contains the records that match the search, ${selection.order} first, including those that the list does not show yet.</p>
     <div class="fields">
       <${Field} as="select" name="file_format" label="File">
         <option value="jsonl">JSON lines</option><option value="csv">CSV</option>

@@ -16,7 +16,7 @@ function FurtherFields({ query }) {
   const offset = (name, label) => html`<${Field} name=${name} label=${label} type="number" min="0" defaultValue=${query[name]} />`;
   return html`<${Field} name="filter" label="Filter expression" class="mono" maxlength="1000" defaultValue=${query.filter}
       placeholder=${'value.total > 100 && key.startsWith("eu-")'}
-      hint="In CEL, about key, value, headers, partition, offset and timestamp_ms." />
+      hint="A CEL expression that can use key, value, headers, partition, offset and timestamp_ms." />
     <div class="fields">
       <${Field} name="header" label="Header" placeholder="name=value" defaultValue=${query.header} />
       ${time("from_ms", "From time")} ${time("to_ms", "To time")} ${offset("from_offset", "From offset")} ${offset("to_offset", "To offset")}

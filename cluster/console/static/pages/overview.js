@@ -42,7 +42,7 @@ function Health({ overview, error }) {
       <div>
         <h2>${health.sentence}</h2>
         <p class="muted">
-          <a href="/quorum">${controller === null ? "No known leader of the quorum" : `Node ${controller} leads the quorum in term ${overview.term}`}</a>
+          <a href="/quorum">${controller === null ? "The quorum has no known leader" : `Node ${controller} leads the quorum in term ${overview.term}`}</a>
           ${" · "}<a href="/topics">${plural(overview.topics, "topic")}</a> with ${plural(overview.partitions, "partition")}
           ${" · "}<a href="/groups">${overview.has_all_groups ? plural(overview.groups, "group") : "an unknown number of groups"}</a>
           ${" · "}${backupText(overview)}
@@ -100,7 +100,7 @@ function Lists({ overview }) {
     { key: "node_id", label: "Node", cell: (row) => html`<a href="/brokers">Node ${row.node_id}</a>` },
     { key: "condition", label: "State", cell: (row) => html`<${Condition} condition=${row.condition} />` },
     { key: "leads", label: "Leads", numeric: true, format: number, hint: "Partitions that this node leads" },
-    { key: "cpu", label: "CPU", numeric: true, format: percent, hint: "Of one core" },
+    { key: "cpu", label: "CPU", numeric: true, format: percent, hint: "Percentage of one core" },
   ];
   const topics = [
     { key: "name", label: "Topic", cell: (row) => html`<a href=${path`/topics/${row.name}`}>${row.name}</a>` },

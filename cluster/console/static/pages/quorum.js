@@ -74,7 +74,7 @@ function Summary({ term, leader, commit_index, members, elections }) {
     <${Stat} label="Leader" value=${leader == null ? "None" : `Node ${leader}`} tone=${leader == null ? "critical" : undefined}
       note=${leader == null ? "the metadata cannot change" : "also the active controller"} />
     <${Stat} label="Term" value=${number(term)} note=${won && html`began <${Ago} ms=${won.elected_ms} />`} />
-    <${Stat} label="Voters that answer" value="${answering} of ${voters.length}" note="a majority is ${majority}"
+    <${Stat} label="Reachable voters" value="${answering} of ${voters.length}" note="a majority is ${majority}"
       tone=${answering < majority ? "critical" : answering < voters.length ? "warning" : undefined} />
     <${Stat} label="Commit index" value=${number(commit_index)} note="of the metadata log" />
   <//>`;
@@ -93,7 +93,7 @@ export default function Quorum() {
         <${Card} title="Elections" note="Each bar is a term, drawn until the next election." flush>
           ${data.elections.length > 0 && html`<${Terms} ...${data} />`}
           <${Table} label="Elections" columns=${ELECTIONS} rows=${data.elections.slice(0, TERMS_DRAWN)} rowKey=${(row) => row.term}
-            empty=${html`<${Empty} title="The nodes that answer remember no election." />`} />
+            empty=${html`<${Empty} title="No reachable node has a record of an election." />`} />
         <//>
         <${Card} title="Metadata log" note="The latest entries that this node has applied." flush>
           <${Loaded} result=${log}>

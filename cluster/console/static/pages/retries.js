@@ -35,10 +35,10 @@ const GROUP_COLUMNS = [
 ];
 
 function Overview() {
-  const empty = (coverage) => html`<${Empty} title="No record waits for a retry." unknown=${parts.isPartial(coverage)} command="ottla new my-app">
+  const empty = (coverage) => html`<${Empty} title="No record is waiting for a retry." unknown=${parts.isPartial(coverage)} command="ottla new my-app">
     When a handler of an ottla.App fails, the record waits here with the later records of its key, and all other keys continue.
   <//>`;
-  return html`<${Page} title="Retries" subtitle="Records whose handlers have failed and will get them again. Choose a group to see its keys.">
+  return html`<${Page} title="Retries" subtitle="Records that a handler failed to process and that will be retried. Choose a group to see its keys.">
     <${Loaded} result=${useLive("/retries")}>
       ${({ groups, coverage }) => html`<${parts.Coverage} coverage=${coverage} command="ottla retries list GROUP" />
         <${Card} flush>
@@ -50,16 +50,16 @@ function Overview() {
 
 async function retryNow(group, selection) {
   const { changed } = await request("POST", path`/groups/${group}/retries/retry-now`, selection);
-  toast(`The app retries ${plural(changed, "record")} now, if it runs.`);
+  toast(`The app will retry ${plural(changed, "record")} now, if it is running.`);
 }
 
 function GiveUp({ group, selection, subject, onClose }) {
   async function giveUp() {
     const { changed } = await request("POST", path`/groups/${group}/retries/give-up`, selection);
-    toast(`The app moves ${plural(changed, "record")} to the dead letters, if it runs and still reads the topic.`);
+    toast(`The app will move ${plural(changed, "record")} to the dead letters, if it is running and still reads the topic.`);
   }
   return html`<${FormDialog} title="Give up ${subject}" submit="Give up" danger onSubmit=${giveUp} onClose=${onClose}>
-    <p>A record that is given up becomes a dead letter without further attempts. There it can be edited and redriven.</p>
+    <p>If you give up on a record, it becomes a dead letter without further attempts. You can then edit and redrive it.</p>
   <//>`;
 }
 
@@ -115,18 +115,18 @@ function OfGroup({ group }) {
     <button type="button" class="danger" disabled=${!result.isCurrent}
       onClick=${() => askToGiveUp(filter, plural(list.matching, "record") + words)}>Give up ${which}</button>
     <${ActionButton} class="primary" disabled=${!result.isCurrent} action=${() => retryNow(group, filter)}>Retry ${which} now<//>`;
-  return html`<${parts.GroupFailuresPage} group=${group} kind="Retries" other=${{ label: "Its dead letters", href: "/dead-letters" }} actions=${actions}>
+  return html`<${parts.GroupFailuresPage} group=${group} kind="Retries" other=${{ label: "Group's dead letters", href: "/dead-letters" }} actions=${actions}>
     <${Loaded} result=${result}>
       ${({ rows, matching, coverage }) => html`<${parts.Filters} list=${list} />
         <${parts.Coverage} coverage=${coverage} command="ottla retries list ${parts.shellWord(group)}" />
         ${rows.some((each) => each.state === "outage") &&
-        html`<${Notice} tone="critical" title="The handler fails for many keys.">
+        html`<${Notice} tone="critical" title="The handler is failing for many keys.">
           The app treats this as an outage: it tries one record at a time, and attempts do not count.
         <//>`}
         ${rows.length < matching && html`<p class="muted">These are the ${number(rows.length)} of ${number(matching)} keys that have waited longest.</p>`}
         <${Card} flush>
           <${Table} label="Retries" columns=${columnsOf(actionsOf)} rows=${rows} rowKey=${nameOf} fixed
-            empty=${html`<${Empty} title="No record${words} waits for a retry." unknown=${parts.isPartial(coverage)} />`} />
+            empty=${html`<${Empty} title="No record${words} is waiting for a retry." unknown=${parts.isPartial(coverage)} />`} />
         <//>
         ${chosen && html`<${Details} key=${chosen} group=${group} chosen=${chosen} actionsOf=${actionsOf} onClose=${closeDetails} />`}`}
     <//>

@@ -35,7 +35,7 @@ const COLUMNS = [
   },
   figure("partitions", "Partitions", number, "96px"),
   figure("replication_factor", "Replicas", number, "88px"),
-  figure("size_bytes", "Size", bytes, "92px", { hint: "Of the leaders' logs, without the other replicas" }),
+  figure("size_bytes", "Size", bytes, "92px", { hint: "The size of the leaders' logs, not counting the other replicas" }),
   figure("records_in_per_s", "Records in", rate, "104px"),
   figure("bytes_in_per_s", "Bytes in", byteRate, "100px"),
   figure("groups", "Groups", number, "80px"),
@@ -60,7 +60,7 @@ function CreateTopic({ onClose }) {
       <${Field} label="Old records" name="policy" as="select">
         <option value="">Cluster default</option>
         <option value="delete">Delete by age</option>
-        <option value="compact">Keep the last of each key</option>
+        <option value="compact">Keep the latest per key</option>
       <//>
       <${Field} label="Retention in hours" name="retention_h" type="number" min="0" step="any" placeholder="Cluster default" />
     </div>

@@ -18,7 +18,7 @@ async function send(method, path, body, signal) {
     response = await fetch(API + path, { method, signal, ...content });
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new ApiError("The node does not answer.", 0);
+    throw new ApiError("The node is not responding.", 0);
   }
   if (response.ok) return response;
   const refusal = await response.json().catch(() => ({}));
@@ -38,7 +38,7 @@ export async function* serverEvents(method, path, body, signal) {
   try {
     while (true) {
       const chunk = await reader.read().catch((error) => (signal?.aborted ? Promise.reject(error) : { done: true }));
-      if (chunk.done) throw new ApiError("The connection to the node has ended.", 0);
+      if (chunk.done) throw new ApiError("The connection to the node was closed.", 0);
       const blocks = (rest + chunk.value).split("\n\n");
       rest = blocks.pop();
       for (const block of blocks) {

@@ -98,7 +98,7 @@ export function Loaded({ result: { data, error }, children }) {
 
 /** Says why there is nothing to show. command: one that changes this. unknown: the data is incomplete. */
 export function Empty({ title, command, unknown, children }) {
-  if (unknown) return html`<${Empty} title="Unknown">The data is incomplete, so there may be some.<//>`;
+  if (unknown) return html`<${Empty} title="Unknown">Some data is missing, so this list may not really be empty.<//>`;
   return html`<div class="empty">
     <strong>${title}</strong>
     ${children && html`<p class="muted">${children}</p>`} ${command && html`<${Command} text=${command} />`}

@@ -1,6 +1,6 @@
 // Shows records as the worker's RecordViewer returns them. JSON is never parsed: JavaScript would round large numbers.
 import { Badge, CopyButton } from "./components.js";
-import { bytes, number } from "./format.js";
+import { bytes, plural } from "./format.js";
 import { html, loadStyles, useMemo } from "./preact.js";
 
 await loadStyles(import.meta.url);
@@ -83,7 +83,7 @@ export function PayloadBlock({ label, payload, actions }) {
       ? html`<p class="payload-absent">${absence(payload)}</p>`
       : html`<pre class=${payload.format === "hex" ? "hex" : ""} tabindex="0">${content}</pre>`}
     ${payload.note && html`<p class="hint">${visible(payload.note)}</p>`}
-    ${payload.is_cut && html`<p class="hint">This is only the beginning.</p>`}
+    ${payload.is_cut && html`<p class="hint">Only the first part is shown.</p>`}
   </section>`;
 }
 
@@ -100,7 +100,7 @@ export function RecordDetails({ record, valueActions }) {
       <dl class="record-headers mono">
         ${headers.map((each) => html`<dt>${visible(each.name)}</dt><dd><${PayloadPreview} payload=${each.value} /></dd>`)}
       </dl>
-      ${header_count > headers.length && html`<p class="hint">${number(header_count - headers.length)} more are not shown.</p>`}
+      ${header_count > headers.length && html`<p class="hint">${plural(header_count - headers.length, "more header is", "more headers are")} not shown.</p>`}
     </section>`}
   </div>`;
 }

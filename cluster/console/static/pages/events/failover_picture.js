@@ -16,7 +16,7 @@ export function failoverTitle({ broker, lab_fault, trigger }) {
 
 function detection({ trigger, broker, election, fencing_ms }) {
   const end = election ? election.began_ms : fencing_ms;
-  if (trigger === "connection_lost") return { name: "Connection lost", note: `node ${broker} is found dead`, end, kind: "detect" };
+  if (trigger === "connection_lost") return { name: "Connection lost", note: `node ${broker} is detected as down`, end, kind: "detect" };
   return trigger === "silence" && { name: "Silence", note: `the others wait for node ${broker}`, end, kind: "detect" };
 }
 

@@ -12,7 +12,7 @@ const VERDICTS = {
   redrive: {
     verb: "Redrive",
     past: "redriven",
-    effect: "The group's handler gets each record once more. Those of one key stay in order, and newer records of the key wait for them.",
+    effect: "The group's handler gets each record once more. Records with the same key stay in order, and newer records with that key wait for them.",
   },
   discard: { verb: "Discard", past: "discarded", effect: "The handler never gets these records. Newer records that wait for them are then processed." },
 };
@@ -29,7 +29,7 @@ export function Decision({ group, verdict, selection, subject, onDone, onClose }
   const abort = useMemo(() => new AbortController(), []);
   useEffect(() => () => abort.abort(), []);
   const { verb, past, effect } = VERDICTS[verdict];
-  const stopped = (error) => (abort.signal.aborted ? toast(`Stopped. Those that were not ${past} still wait.`, "warning") : Promise.reject(error));
+  const stopped = (error) => (abort.signal.aborted ? toast(`Stopped. Dead letters that were not ${past} are still open.`, "warning") : Promise.reject(error));
   const submit = () => decide(group, verdict, selection, setProgress, abort.signal).then(onDone, stopped);
   return html`<${FormDialog} title="${verb} ${subject}" submit=${verb} danger=${verdict === "discard"} onSubmit=${submit} onClose=${onClose}>
     <p>${effect}</p>
@@ -46,7 +46,7 @@ function Edit({ address, detail: { row, record }, onSaved, onClose }) {
   const hint = useMemo(() => {
     try {
       if (record.value.format === "json") JSON.parse(text);
-      return "The handler gets this value when the dead letter is redriven. The key and the headers stay.";
+      return "The handler gets this value when the dead letter is redriven. The key and the headers are unchanged.";
     } catch (error) {
       return `The old value was JSON, and this one is not: ${error.message}`;
     }

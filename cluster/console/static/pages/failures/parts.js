@@ -78,11 +78,11 @@ export function Coverage({ coverage: { unread, skipped, problems }, command }) {
   return html`${unread > 0 && html`<${Notice} role="status">This list is not complete yet: ${plural(unread, "record")} must still be read.<//>`}
     ${skipped > 0 &&
     html`<${Notice} tone="warning" command=${command}>
-      This list leaves out ${plural(skipped, "record")} of a log that is too long for the console. Actions for all that match include them.
+      This list leaves out ${plural(skipped, "record")} of a log that is too long for the console. Actions on all matching records still include them.
     <//>`}
     ${problems.length > 0 &&
     html`<${Notice} tone="warning" title="This list is not complete.">
-      <${Prose} text=${sentence(problems[0])} /> ${problems.length > 1 && `There are ${number(problems.length - 1)} more such problems.`}
+      <${Prose} text=${sentence(problems[0])} /> ${problems.length > 1 && `${plural(problems.length - 1, "similar problem is", "similar problems are")} not shown.`}
     <//>`}`;
 }
 

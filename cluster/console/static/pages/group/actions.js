@@ -25,7 +25,7 @@ const PLAN_COLUMNS = [
 
 function HasMembers({ members }) {
   if (!members.length) return null;
-  return html`<${Notice} tone="warning">The group has ${plural(members.length, "member")}. This change is possible only after all have stopped.<//>`;
+  return html`<${Notice} tone="warning">The group has ${plural(members.length, "member")}. Stop all members before you make this change.<//>`;
 }
 
 function ResetGoal({ positions }) {
@@ -41,7 +41,7 @@ function ResetGoal({ positions }) {
       <option value="latest">The end</option>
       <option value="time">A time</option>
       <option value="offset">An offset</option>
-      <option value="shift">A distance from here</option>
+      <option value="shift">A relative offset</option>
     <//>
     ${to === "time" && html`<${Field} label="Time (${zone.value === "utc" ? "UTC" : "local"})" name="time" type="datetime-local" step="1" required />`}
     ${to === "offset" && html`<${Field} label="Offset" name="value" type="number" min="0" required />`}
@@ -67,7 +67,7 @@ export function ResetOffsets({ group, diagnosis: { members, positions, protocol 
     ${offsets &&
     html`<p class="muted">This is a dry run: no offset has changed yet.</p>
       <${Table} label="Plan" columns=${PLAN_COLUMNS} rows=${offsets} rowKey=${(row) => `${row.topic}:${row.partition}`} />`}
-    ${protocol === "share" && html`<p>A share group delivers all records from the new offsets on, also those that were acknowledged.</p>`}
+    ${protocol === "share" && html`<p>A share group delivers all records from the new offsets onwards, including those that were already acknowledged.</p>`}
     <${HasMembers} members=${members} />
   <//>`;
 }
@@ -95,7 +95,7 @@ export function DeleteGroup({ group, diagnosis: { members }, onClose }) {
   }
   return html`<${FormDialog} title="Delete ${group}" submit="Delete the group" danger confirmName=${group} disabled=${members.length > 0}
     onSubmit=${remove} onClose=${onClose}>
-    <p>This permanently deletes the group with its committed offsets. Its retry logs and dead letters are topics, and stay.</p>
+    <p>This permanently deletes the group with its committed offsets. Its retry logs and dead letters are separate topics, and are kept.</p>
     <${HasMembers} members=${members} />
   <//>`;
 }

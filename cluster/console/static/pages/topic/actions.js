@@ -25,7 +25,7 @@ export function Truncate({ topic, count, onClose }) {
     toast(`${plural(changed, "partition")} truncated.`);
   }
   return html`<${FormDialog} title="Truncate ${topic}" submit="Delete the records" danger confirmName=${topic} onSubmit=${truncate} onClose=${onClose}>
-    <p>This deletes records permanently, even those that a group has not read. The topic and its settings stay.</p>
+    <p>This deletes records permanently, even those that a group has not read. The topic and its settings are kept.</p>
     <div class="fields">
       <${Field} label="Records" as="select" onChange=${(event) => setRange(event.target.value)}>
         <option value="everything">All records</option>

@@ -22,8 +22,8 @@ function Leader({ leader, replicas: [preferred] }) {
 function Replica({ partition, replica }) {
   const { node_id, lag } = replica;
   const title = lag ? `${plural(lag, "record")} behind the leader` : undefined;
-  if (partition.adding.includes(node_id)) return html`<${Badge} tone="accent" title=${title}>${node_id} joins<//>`;
-  if (partition.removing.includes(node_id)) return html`<${Badge}>${node_id} leaves<//>`;
+  if (partition.adding.includes(node_id)) return html`<${Badge} tone="accent" title=${title}>${node_id} is joining<//>`;
+  if (partition.removing.includes(node_id)) return html`<${Badge}>${node_id} is leaving<//>`;
   return replica.in_sync ? html`<${Badge}>${node_id}<//>` : html`<${Badge} tone="warning" title=${title}>${node_id} is out of sync<//>`;
 }
 
@@ -75,7 +75,7 @@ export function Partitions({ topic, detail, may }) {
   return html`<${Card} title="Partitions and their leaders" actions=${actions} flush>
     <${ReplicaMap} partitions=${partitions} brokers=${brokers} onChoose=${(chosen) => setQuery({ partition: chosen })} />
     <${Table} label="Partitions" columns=${columnsOf(topic, mayMove && setMoved)} rows=${rows} rowKey=${(row) => row.partition}
-      rowTone=${toneOf} sort="partition" empty=${html`<${Empty} title="The partitions have the numbers 0 to ${partitions.length - 1}." />`} />
+      rowTone=${toneOf} sort="partition" empty=${html`<${Empty} title="Partitions are numbered from 0 to ${partitions.length - 1}." />`} />
     ${moved && html`<${Reassign} topic=${topic} detail=${detail} partition=${moved} onClose=${() => setMoved()} />`}
   <//>`;
 }
