@@ -357,9 +357,7 @@ class QuorumController:
             self._leases.held_up(late_ms)
         if late_ms >= OVERLOADED_MS:
             log.warning(
-                "the controller could not run for a while: give its host more processor time",
-                node=self._node_id,
-                ms=late_ms,
+                "the controller could not run for a while: give its host more CPU time", node=self._node_id, ms=late_ms
             )
 
     async def _fence_dead_brokers(self, *, has_majority: bool) -> None:

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla.common.wording import counted
 from ottla.storage import append_times, log_checkpoint
 from ottla.storage.batch_scan import has_blank_sector, valid_batch_from
 from ottla.storage.disk import Disk, shortage
@@ -292,7 +293,7 @@ def _open_segments(run: _Recovery, live: list[SegmentName], *, clean: bool) -> l
             # The lost tail was never synced, so nothing after it was acknowledged.
             run.files.make_void(*live[index + 1 :])
             run.dropped = True
-            run.notes.append(f"{segment.path}: {len(live) - index - 1} unsynced segments after it dropped")
+            run.notes.append(f"{segment.path}: {counted(len(live) - index - 1, 'unsynced segment')} after it dropped")
         break
     for segment, later in reversed(list(pairwise(segments))):
         if segment.damage:

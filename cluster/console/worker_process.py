@@ -42,6 +42,7 @@ from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.child_process import ChildProcess, RestartBackoff
 from ottla.common.concurrency import run_uncancelled
 from ottla.common.node_log import get_logger
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
 
@@ -209,8 +210,9 @@ class _WorkerSlot:
                 return self._process
             if (pause_s := math.ceil(self._backoff.restart_at_s - asyncio.get_running_loop().time())) > 0:
                 raise WorkerUnavailableError(
-                    f"the console worker of node {self._node_id} has failed {self._backoff.failures} times: try "
-                    f"again in {pause_s} s, or use another node; the node's log may say more"
+                    f"the console worker of node {self._node_id} has failed "
+                    f"{counted(self._backoff.failures, 'time')}: try again in {pause_s} s, or use another node; the "
+                    "node's log may say more"
                 )
             return await run_uncancelled(self._start_process())
 

@@ -1,8 +1,9 @@
 """Finds the active controller, which is the leader of the metadata quorum, or explains why there is none."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 
 from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.common.wording import listed
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.errors import NotControllerError
 
@@ -52,28 +53,22 @@ def no_leader(
         return f"there is no controller: node {node_id} is new and has not joined a metadata quorum yet"
     needed = len(voters) // 2 + 1
     missing = sorted(set(voters) & set(unreachable))
-    reason = f"there is no controller: node {node_id} knows no leader of the metadata quorum. "
-    reason += f"Of the quorum's voters ({in_words(sorted(voters))}), {needed} must be up"
+    reason = f"there is no controller: node {node_id} does not know of a leader in the metadata quorum. "
+    reason += f"Of the quorum's voters ({listed(sorted(voters))}), {needed} must be up"
     lost = sorted(set(voters) & set(emptied))
     if len(voters) - len(lost) < needed:
         return (
-            f"{reason} with their metadata logs, but {in_words(lost)} lost theirs; start voters that still have "
+            f"{reason} with their metadata logs, but {listed(lost)} lost theirs; start voters that still have "
             f"theirs, or, if there are none, stop node {node_id} and recover from its metadata: `ottla quorum recover`"
         )
     if len(voters) - len(missing) < needed:
         return (
-            f"{reason}, but nodes {in_words(missing)} do not answer. Start them, and the cluster recovers by itself"
+            f"{reason}, but nodes {listed(missing)} do not answer. Start them, and the cluster recovers by itself"
             if len(missing) > 1
             else f"{reason}, but node {missing[0]} does not answer. Start it, and the cluster recovers by itself"
         )
-    absent = f" (no answer from {in_words(missing)})" if missing else ""
+    absent = f" (no answer from {listed(missing)})" if missing else ""
     return (
         f"{reason}{absent} and reach each other; if no leader is elected within seconds, check their "
         f"logs, their network and `ottla quorum describe`"
     )
-
-
-def in_words(nodes: Iterable[int]) -> str:
-    """Format node ids as text: "1", "1 and 2", "1, 2 and 3"."""
-    *first, last = map(str, nodes)
-    return f"{', '.join(first)} and {last}" if first else last

@@ -5,6 +5,7 @@ from typing import NamedTuple
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.wording import counted
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata_cache import Metadata
@@ -108,7 +109,9 @@ class Readiness:
             return ""
         lost = [partition.name for partition in self._replicas.partitions.values() if partition.offline]
         if lost:
-            return f"fenced, other nodes lead: {len(lost)} logs are lost here, including {lost[0]}"
+            return (
+                f"fenced, other nodes lead: {counted(len(lost), 'log is', 'logs are')} lost here, including {lost[0]}"
+            )
         if self._lease.is_disk_stalled:
             return "fenced, other nodes lead: the disk does not complete a sync"
         return "fenced: the controller lets this node serve once it has caught up with the metadata"

@@ -74,5 +74,5 @@ def _check_distinct_ports(configs: Iterable[NodeConfig]) -> None:
             if port and owners.setdefault(port, config.node_id) != config.node_id:
                 raise ConfigurationError(
                     f"node {config.node_id} cannot start: its port {port} is also a port of node {owners[port]}; set "
-                    f"node.port.step to another number than {config.node_port_step}"
+                    f"node.port.step to a number other than {config.node_port_step}"
                 )

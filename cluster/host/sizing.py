@@ -4,8 +4,8 @@ from collections import Counter
 from typing import NamedTuple
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.membership.join_decision import nodes
 from ottla.common.node_ids import NODES_PER_HOST_MAX, host_node_ids
+from ottla.common.wording import counted, named_nodes
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import HOSTS_LEVEL
 
@@ -56,9 +56,9 @@ class Resize(NamedTuple):
             # One command for all, or replicas would move from one removed node to another.
             node_ids = " --move-off ".join(map(str, self.removed))
             raise ConfigurationError(
-                f"--nodes {self.new_count} would remove {nodes(self.removed)} with {count} "
-                f"replica{'s' * (count > 1)}. Start with --nodes {self.old_count}, run "
-                f"`ottla topics reassign --move-off {node_ids} --wait`, and then start with --nodes {self.new_count}"
+                f"--nodes {self.new_count} would remove {named_nodes(self.removed)} with {counted(count, 'replica')}. "
+                f"Start with --nodes {self.old_count}, run `ottla topics reassign --move-off {node_ids} --wait`, and "
+                f"then start with --nodes {self.new_count}"
             )
 
     def _check_added(self, image: MetadataImage, node_id: int) -> None:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from ottla.cluster.failover.controller_locator import in_words
+from ottla.common.wording import named_nodes
 
 
 class NodeIntroduction(Struct, frozen=True):
@@ -75,9 +75,9 @@ def _form_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]
     missing = [node for node in others if node not in answers]
     if missing:
         return RetryJoin(
-            f"node {own.node_id} is new and waits for {nodes(missing)}: a cluster is created when every voter of "
-            f"controller.quorum.voters has answered that it is new, and joined when one of them belongs to it. Start "
-            f"{nodes(missing)}, or correct the list"
+            f"node {own.node_id} is new and is waiting for {named_nodes(missing)}: it creates a cluster once every "
+            "voter in controller.quorum.voters has confirmed that it is new too, or joins the cluster that one of "
+            f"them belongs to. Start {named_nodes(missing)}, or correct the list"
         )
     for node in others:
         if answers[node].cluster_id:
@@ -91,7 +91,7 @@ def _form_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]
                 f"{_ids(answers[node].voters)}: no cluster is created until both lists match"
             )
     if own.node_id not in own.voters:
-        return RetryJoin(f"{nodes(others)} will create the cluster that node {own.node_id} waits for")
+        return RetryJoin(f"{named_nodes(others)} will create the cluster that node {own.node_id} waits for")
     if own.node_id != min(own.voters):
         return RetryJoin(f"node {min(own.voters)} is about to create the cluster")
     return FormCluster()
@@ -120,12 +120,6 @@ def _describe_unreachable_cluster(
         f"the data directory of node {own.node_id} belongs to cluster {own.cluster_id}, and no node of it answers"
         f"{there}. Start one of its voters, correct controller.quorum.voters, or give this node an empty directory"
     )
-
-
-def nodes(ids: Iterable[int]) -> str:
-    """Format node ids as text: "node 1", "nodes 1 and 2"."""
-    named = sorted(ids)
-    return f"{'nodes' if len(named) > 1 else 'node'} {in_words(named)}"
 
 
 def _ids(ids: Iterable[int]) -> str:

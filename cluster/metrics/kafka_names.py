@@ -71,7 +71,7 @@ def _gauge(name: str, meaning: str, value: float) -> Family:
 
 def _process(facts: NodeSnapshot) -> Iterator[Family]:
     process = facts.process
-    yield single_series("process_cpu_seconds_total", MetricKind.COUNTER, "Processor time.", process.cpu_s)
+    yield single_series("process_cpu_seconds_total", MetricKind.COUNTER, "CPU time.", process.cpu_s)
     yield _gauge("process_resident_memory_bytes", "Memory of the process.", process.memory_bytes)
     yield _gauge("process_open_fds", "Open files and connections.", process.open_files)
     yield _gauge("process_max_fds", "The limit of open files.", process.max_files)

@@ -456,7 +456,7 @@ def _log_settings(config: NodeConfig) -> None:
                 hint=f"mount a volume at {config.log_dir}",
             )
     if config.ignored_keys:
-        log.info("settings of Kafka that have no meaning here are ignored", keys=",".join(config.ignored_keys))
+        log.info("ignoring Kafka settings that do not apply to Ottla", keys=",".join(config.ignored_keys))
     for warning in config.warnings:
         log.warning("setting ignored", reason=warning)
 

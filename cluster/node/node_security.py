@@ -65,7 +65,7 @@ class NodeSecurity:
         is_open = not (self._protocols[PEER].uses_tls or is_loopback(peer.host))
         if is_open and self.access_controls:
             log.warning(
-                "the peer listener has no TLS: whoever reaches it needs no login and has all rights",
+                "the peer listener has no TLS: anyone who can reach it has full access without logging in",
                 address=peer.address,
                 hint="add PEER:SSL to listener.security.protocol.map; see docs/guides/tls.md",
             )

@@ -19,6 +19,7 @@ from ottla.cluster.replication.log_results import Appended, LogRead
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.common.callbacks import Callbacks
+from ottla.common.wording import counted
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
@@ -186,7 +187,7 @@ class Partition:
         state = self.leader()
         if acks_all and not state.has_enough_replicas:
             raise NotEnoughReplicasError(
-                f"{self.name} has {len(state.isr)} in-sync replicas, min.insync.replicas is "
+                f"{self.name} has {counted(len(state.isr), 'in-sync replica')}, but min.insync.replicas is "
                 f"{state.min_insync_replicas}: nothing was appended; try again when more brokers are up"
             )
         self._guard.require_room(self.name, ends_transaction=is_marker or self.topic == TRANSACTIONS_TOPIC)

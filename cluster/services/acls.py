@@ -8,6 +8,7 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.standard_authorizer import AccessExplanation, StandardAuthorizer
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.acl_changes import ACLS_MAX, ACLS_PER_REQUEST
 from ottla.kraft.metadata.acls import Acl, AclFields, Acls, Permission, iter_acls
@@ -96,5 +97,7 @@ async def _matching(acls: Acls, filters: Sequence[AclFields]) -> list[list[Acl]]
                 matches[-1].append(acl)
         matched += len(matches[-1])
         if compared > COMPARISONS_MAX or matched > ACLS_MAX:
-            raise PolicyViolationError(f"{len(filters)} filters concern too many ACLs: split the request")
+            raise PolicyViolationError(
+                f"{counted(len(filters), 'filter matches', 'filters match')} too many ACLs: split the request"
+            )
     return matches

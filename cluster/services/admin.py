@@ -138,7 +138,7 @@ class AdminService(MetadataView):
             raise
         self.on_change.run(caller, request, reply)
         if ignored := accepted_without_effect(request, reply):
-            log.info("settings of Kafka that have no meaning here are ignored", keys=",".join(sorted(ignored))[:1000])
+            log.info("ignoring Kafka settings that do not apply to Ottla", keys=",".join(sorted(ignored))[:1000])
         for resource, reason in lowered_values(request, reply).items():
             kind = resource.type.name.lower()
             self._lines.write(logging.WARNING, "setting lowered", type=kind, name=resource.name, reason=reason)

@@ -40,7 +40,7 @@ class DeleteRecordsService:
             epoch = partition.leader().leader_epoch
             if not partition.log.config.deletes:
                 raise PolicyViolationError(
-                    f"records of {topic} are not deleted: its cleanup.policy lacks delete; add it first"
+                    f"records of {topic} cannot be deleted: its cleanup.policy does not include delete; add it first"
                 )
             high_watermark = partition.high_watermark
             start_offset = high_watermark if before_offset == -1 else before_offset

@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec import structs
 
+from ottla.common.wording import counted
 from ottla.kraft.metadata.assignments import MAX_PARTITIONS_PER_REQUEST
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.kraft.metadata.replies import Reply
@@ -62,6 +63,6 @@ def _check_partitions(request: CreateTopics) -> None:
     count = sum(max(topic.partitions, len(topic.assignments), 1) for topic in request.topics)
     if len(request.topics) > 1 and count > MAX_PARTITIONS_PER_REQUEST:
         raise PolicyViolationError(
-            f"{len(request.topics)} topics with {count} partitions are more than one request may create "
+            f"{count} partitions in {counted(len(request.topics), 'topic')} are more than one request may create "
             f"({MAX_PARTITIONS_PER_REQUEST} partitions): split them into several requests"
         )

@@ -13,6 +13,7 @@ from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
+from ottla.common.wording import counted
 from ottla.kraft.metadata_cache import Metadata
 from ottla.storage.group_commit import SyncRound
 
@@ -116,7 +117,8 @@ class ServedPartitions:
         registration = topic_image.partitions.get(index)
         if registration is None:
             raise UnknownTopicOrPartitionError(
-                f"{topic} has partitions 0 to {len(topic_image.partitions) - 1}; there is no partition {index}"
+                f"{topic} has {counted(len(topic_image.partitions), 'partition')}, numbered from 0; there is no "
+                f"partition {index}"
             )
         partition = self._replicas.partitions.get(TopicIdPartition(topic_image.topic_id, index))
         if partition is None or partition.offline is not None:

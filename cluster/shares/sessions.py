@@ -131,5 +131,6 @@ class ShareSessions:
 def _check_size(session: ShareSession, partitions: int) -> None:
     if partitions > PARTITIONS_MAX:
         raise ShareSessionLimitReachedError(
-            f"member {session.member_id} fetches {partitions} partitions from this broker; the most is {PARTITIONS_MAX}"
+            f"member {session.member_id} fetches {partitions} partitions from this broker; the maximum is "
+            f"{PARTITIONS_MAX}"
         )

@@ -27,6 +27,7 @@ from ottla.cluster.transactions.errors import (
     TransactionAbortableError,
 )
 from ottla.cluster.transactions.records import TopicPartition, TransactionMetadata, TransactionState
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.producers.errors import ConcurrentTransactionsError, InvalidTransactionStateError
@@ -274,7 +275,7 @@ def _within_limits(partitions: Iterable[TopicPartition]) -> tuple[TopicPartition
     topics = len({topic for topic, _ in ordered})
     if len(ordered) > TRANSACTION_PARTITIONS_MAX or topics > TRANSACTION_TOPICS_MAX:
         raise TransactionAbortableError(
-            f"a transaction with {len(ordered)} partitions of {topics} topics; the limits are "
+            f"a transaction with {len(ordered)} partitions of {counted(topics, 'topic')}; the limits are "
             f"{TRANSACTION_PARTITIONS_MAX} and {TRANSACTION_TOPICS_MAX}: abort, and use smaller transactions"
         )
     return ordered

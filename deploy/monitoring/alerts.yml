@@ -185,7 +185,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The event loop of {{ $labels.instance }} is delayed by {{ $value | humanizeDuration }}: the node needs more processor time"
+          summary: "The event loop of {{ $labels.instance }} is delayed by {{ $value | humanizeDuration }}: the node needs more CPU time"
 
       - alert: OttlaNodeIsOverloaded
         expr: sum by (instance, node) (rate(ottla_grpc_refused_calls_total[2m])) > 0

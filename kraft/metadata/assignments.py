@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from uuid import UUID
 
+from ottla.common.wording import counted
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.errors import (
     InvalidPartitionsError,
@@ -30,18 +31,18 @@ def place_replicas(
     hosts = draft.image.hosts()
     if (count := hosts.count(brokers)) < min(replication_factor, len(brokers)):
         raise InvalidReplicationFactorError(
-            f"topic {topic!r} cannot have replication factor {replication_factor}: replicas of a partition never share "
-            f"a host, and the {len(brokers)} brokers run on {count} host{'s' * (count > 1)} (broker.host); ask for at "
-            f"most {count}, or add hosts"
+            f"topic {topic!r} cannot have replication factor {replication_factor}: replicas of a partition never "
+            f"share a host, and the {len(brokers)} brokers run on {counted(count, 'host')} (broker.host); use at most "
+            f"{count}, or add hosts"
         )
     if not 1 <= replication_factor <= len(brokers):
         raise InvalidReplicationFactorError(
-            f"topic {topic!r} cannot have replication factor {replication_factor}: {len(brokers)} brokers are "
-            f"registered, {len(alive)} of them alive ({_listed(alive)}); ask for 1 to {len(brokers)}"
+            f"topic {topic!r} cannot have replication factor {replication_factor}: the cluster has "
+            f"{counted(len(brokers), 'broker')} ({len(alive)} up); use at most {len(brokers)}, or add brokers"
         )
     if not alive:
         raise InvalidReplicationFactorError(
-            f"topic {topic!r} cannot be placed: none of the {len(brokers)} registered brokers is alive"
+            f"topic {topic!r} cannot be placed: no broker is up ({len(brokers)} registered)"
         )
     degraded = draft.health.brokers()
     usable = [
@@ -74,13 +75,13 @@ def check_manual(
         check_replicas(draft, topic, replicas)
         if len(replicas) != replication_factor:
             raise InvalidReplicaAssignmentError(
-                f"topic {topic!r} has {replication_factor} replicas a partition, the assignment "
+                f"topic {topic!r} has {counted(replication_factor, 'replica')} per partition, but the assignment "
                 f"{_listed(replicas)} has {len(replicas)}"
             )
         if not any(replica in draft.eligible for replica in replicas):
             raise InvalidReplicaAssignmentError(
-                f"none of the brokers {_listed(replicas)} assigned to a partition of topic {topic!r} is alive; "
-                f"alive are {_listed(sorted(draft.eligible))}"
+                f"none of the brokers {_listed(replicas)} assigned to a partition of topic {topic!r} is alive; live "
+                f"brokers: {_listed(sorted(draft.eligible))}"
             )
     return list(assignments)
 
@@ -101,7 +102,7 @@ def check_replicas(draft: Draft, topic: str, replicas: Sequence[int], present: S
     if unknown:
         raise InvalidReplicaAssignmentError(
             f"the assignment {_listed(replicas)} of topic {topic!r} names brokers that are not registered: "
-            f"{_listed(unknown)}; registered are {_listed(sorted(brokers))}"
+            f"{_listed(unknown)}; registered brokers: {_listed(sorted(brokers))}"
         )
     hosts = draft.image.hosts()
     if hosts.surplus(replicas) > hosts.surplus(present):

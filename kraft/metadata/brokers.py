@@ -6,6 +6,7 @@ from uuid import UUID
 import msgspec
 
 from ottla.common.formats import LEVEL_OF_0_1_0
+from ottla.common.wording import counted
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import topic_value
 from ottla.kraft.metadata.errors import (
@@ -383,6 +384,7 @@ def _require_others_in_sync(draft: Draft, node_id: int) -> None:
         for name in sorted({name for name, alone in last if alone})[:TOPICS_SHOWN_MAX]
     )
     raise InvalidRequestError(
-        f"broker {node_id} is the last one with all acknowledged records of {len(last)} partitions ({topics}): start "
-        f"it; or, if its disk is lost, accept the loss of its data: {moves}`ottla topics elect --unclean {topics}`"
+        f"broker {node_id} is the last one with all acknowledged records of {counted(len(last), 'partition')} "
+        f"({topics}): start it; or, if its disk is lost, accept the loss of its data: {moves}`ottla topics elect "
+        f"--unclean {topics}`"
     )

@@ -78,7 +78,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             description="The codec in which records are stored; `producer` keeps the producer's choice. With any "
             "other value the leader recompresses every batch that has another codec, which takes "
-            "processor time."
+            "CPU time."
         ),
     ] = "producer"
     delete_retention_ms: Annotated[

@@ -162,4 +162,4 @@ def _nearest(key: str, names: Sequence[str]) -> str:
     thousand topics.
     """
     close = intended_key(key, names)
-    return f"; did you mean {close!r}?" if close else f"; known are {', '.join(names)}"
+    return f"; did you mean {close!r}?" if close else f"; the valid names are {', '.join(names)}"

@@ -10,6 +10,7 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
+from ottla.common.wording import counted
 from ottla.kraft.metadata import assignments
 from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.acls import Permission, ResourceKind, iter_acls
@@ -102,8 +103,8 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
     if not image.restore.key:
         if names:
             raise InvalidRequestError(
-                f"the cluster is not empty: it has {len(names)} topics, such as {names[0]!r}; stop its clients and "
-                "delete the topics, or restore one topic with --topic"
+                f"the cluster is not empty: it has {counted(len(names), 'topic')}, such as {names[0]!r}; stop its "
+                "clients and delete the topics, or restore one topic with --topic"
             )
         draft.emit(state)
         # The cluster's own restore points lack these topics, so the next one is due.
@@ -218,7 +219,7 @@ def _notes(image: MetadataImage, request: RestoreMetadata, topics: list[TopicIma
     """Say how the result differs from the source."""
     saved = request.saved
     if reduced := sum(_replication_factor(topic) > hosts for topic in topics):
-        yield f"The replication factor of {reduced} topics is lowered to {hosts}, the number of hosts."
+        yield f"The replication factor of {counted(reduced, 'topic')} is lowered to {hosts}, the number of hosts."
     if not store_url(image):
         yield (
             f"This cluster has no {URL_KEY}. So a partition serves only when it is downloaded, and tiered topics "
@@ -251,6 +252,6 @@ def _escaped_denials(image: MetadataImage, request: RestoreMetadata) -> Iterator
     )
     if denials:
         yield (
-            f"WARNING: {len(denials)} ACLs that protected these records do not apply to {request.new_name}, such as "
-            f"{next(iter(denials))}. Add them for that name."
+            f"WARNING: {counted(len(denials), 'ACL')} that protected these records will not apply to "
+            f"{request.new_name}, such as {next(iter(denials))}. Add them for that name."
         )

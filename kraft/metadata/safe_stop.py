@@ -3,6 +3,7 @@
 from collections.abc import Collection
 from typing import NamedTuple
 
+from ottla.common.wording import named_nodes
 from ottla.kraft.metadata.draft import Draft
 
 
@@ -38,18 +39,14 @@ def stop_obstacle(draft: Draft, node_id: int, voters: Collection[int], heard: Co
             return obstacle
         silent = frozenset() if heard is None else others.difference(heard)
         if silent and _obstacle(draft, stopping, voters, others - silent):
-            return f"the controller waits for a heartbeat of {_nodes(silent)}"
+            return f"the controller waits for a heartbeat of {named_nodes(silent)}"
     return ""
-
-
-def _nodes(node_ids: Collection[int]) -> str:
-    return f"node{'s' * (len(node_ids) > 1)} {', '.join(map(str, sorted(node_ids)))}"
 
 
 def _obstacle(draft: Draft, stopping: frozenset[int], voters: Collection[int], others: frozenset[int]) -> str:
     majority, staying = len(voters) // 2 + 1, set(voters) - stopping
     if len(staying & others) < majority <= len(staying) < len(voters):
-        return f"the metadata quorum would lose its majority: it lacks {_nodes(staying - others)}"
+        return f"the metadata quorum would lose its majority: it lacks {named_nodes(staying - others)}"
     return _partition_obstacle(draft, stopping, others)
 
 
@@ -65,4 +62,4 @@ def _partition_obstacle(draft: Draft, stopping: frozenset[int], others: frozense
     if not count:
         return ""
     partitions = first if count == 1 else f"{first} and {count - 1} more"
-    return f"{partitions} would fall below min.insync.replicas: the replicas on {_nodes(lagging)} are not in sync"
+    return f"{partitions} would fall below min.insync.replicas: the replicas on {named_nodes(lagging)} are not in sync"

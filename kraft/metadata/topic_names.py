@@ -51,7 +51,7 @@ def _problem(name: str) -> str:
     if name in (".", ".."):
         return "it is '.' or '..'"
     if len(name) > MAX_NAME_LENGTH:
-        return f"it has {len(name)} characters, at most {MAX_NAME_LENGTH} are allowed"
+        return f"it has {len(name)} characters, but at most {MAX_NAME_LENGTH} are allowed"
     if not _LEGAL.fullmatch(name):
         return "only ASCII letters, digits, '.', '_' and '-' are allowed"
     return ""

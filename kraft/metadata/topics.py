@@ -7,6 +7,7 @@ from uuid import UUID
 
 from msgspec import structs
 
+from ottla.common.wording import counted
 from ottla.kraft.metadata import assignments
 from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.draft import ControllerResult, Draft
@@ -101,13 +102,13 @@ def _check_counts(new: NewTopic) -> None:
 def _check_counts_match_assignments(new: NewTopic) -> None:
     if new.partitions not in (-1, 0, len(new.assignments)):
         raise InvalidRequestError(
-            f"topic {new.name!r} requests {new.partitions} partitions and gives {len(new.assignments)} assignments: "
-            f"give one or the other"
+            f"topic {new.name!r} requests {counted(new.partitions, 'partition')} and gives "
+            f"{counted(len(new.assignments), 'assignment')}: give one or the other"
         )
     if new.replication_factor not in (-1, 0, len(new.assignments[0])):
         raise InvalidReplicaAssignmentError(
             f"topic {new.name!r} requests replication factor {new.replication_factor} and assigns "
-            f"{len(new.assignments[0])} replicas: give one or the other"
+            f"{counted(len(new.assignments[0]), 'replica')}: give one or the other"
         )
 
 
@@ -172,7 +173,7 @@ def create_partitions(draft: Draft, request: CreatePartitions) -> ControllerResu
     added = request.total_count - len(existing)
     if added <= 0:
         raise InvalidPartitionsError(
-            f"topic {request.topic!r} currently has {len(existing)} partitions and cannot be given "
+            f"topic {request.topic!r} currently has {counted(len(existing), 'partition')} and cannot be given "
             f"{request.total_count}: partitions can only be added"
         )
     replicas = _added_replicas(draft, request, existing, added)
@@ -189,7 +190,8 @@ def _added_replicas(
         return assignments.place_replicas(draft, request.topic, added, factor, existing)
     if len(request.assignments) != added:
         raise InvalidReplicaAssignmentError(
-            f"topic {request.topic!r} gets {added} new partitions, but {len(request.assignments)} assignments are given"
+            f"topic {request.topic!r} gets {counted(added, 'new partition')}, but "
+            f"{counted(len(request.assignments), 'assignment is', 'assignments are')} given"
         )
     return assignments.check_manual(draft, request.topic, request.assignments, factor)
 

@@ -8,15 +8,17 @@ from importlib.metadata import version
 from ottla.chaos.checkers.host import SAMPLE_S
 from ottla.chaos.history import HostObserved
 from ottla.chaos.recorder import HistoryRecorder
+from ottla.common.wording import counted
 
 TICK_S = 0.05
 
 
 def describe_host(*packages: str) -> dict[str, str]:
     """Return the machine and the versions of Python, Ottla and other packages."""
+    cores = counted(os.cpu_count() or 1, "core")
     return {
         "versions": ", ".join(f"{package} {version(package)}" for package in ("ottla", "grpcio", *packages)),
-        "host": f"Python {platform.python_version()}, {platform.system()} {platform.machine()}, {os.cpu_count()} cores",
+        "host": f"Python {platform.python_version()}, {platform.system()} {platform.machine()}, {cores}",
     }
 
 

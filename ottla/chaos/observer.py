@@ -77,7 +77,7 @@ class ClusterObserver:
                         ]
                         if reasons and broker.node_id not in reported:
                             reported.add(broker.node_id)
-                            text = f"the cluster judged node {broker.node_id} to be slow: {reasons[0]}"
+                            text = f"the cluster marked node {broker.node_id} as slow: {reasons[0]}"
                             self._recorder.record(ViolationObserved(self._recorder.now(), "judged-slow", text))
                 await asyncio.sleep(SLOW_NODES_EVERY_S)
 

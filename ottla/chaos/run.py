@@ -154,7 +154,7 @@ class ChaosRun:
                 text = "The cluster was already running, so node_config and host_load were not applied."
                 self.recorder.record(WarningRaised(self.recorder.now(), text))
             if self.scenario.waits_for_failovers and len(self._target.ids) == 1:
-                raise ChaosError("no other node can take over in a cluster of one: remove until_failover")
+                raise ChaosError("no other node can take over in a single-node cluster: remove until_failover")
             await self._create_topic()
             self.phase = "starting clients"
             await self._start_clients(tasks)
@@ -247,7 +247,7 @@ class ChaosRun:
         while problem := await self.observer.wait_until_healthy(REPORT_OBSTACLE_AFTER_S):
             has_crashed = any(isinstance(event, ViolationObserved) for event in self.recorder.events)
             if has_crashed or self.recorder.now() > deadline:
-                raise ChaosError(f"the cluster is not healthy before any fault: {problem}")
+                raise ChaosError(f"the cluster was not healthy before any fault was injected: {problem}")
             self.obstacle = problem
 
     async def _delete_topics_and_groups(self) -> None:

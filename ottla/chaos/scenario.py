@@ -213,7 +213,7 @@ class AppWorkload(_Section, frozen=True):
 
     def __post_init__(self) -> None:
         if sum(map(bool, (self.file, self.service, self.command))) > 1:
-            raise ValueError("name only one of file, service and command")
+            raise ValueError("set only one of file, service and command")
         if not self.command:
             self._refuse("applies only to `command`; compose sets the replicas of a service", "instances")
         if not self.is_service:

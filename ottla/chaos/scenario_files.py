@@ -22,7 +22,9 @@ def load_scenario(name: str, **overrides: object) -> ChaosScenario:
         # PowerShell completes a name to .\orders.toml, also for a command that runs in a container.
         path = Path(name.replace("\\", "/"))
     if not path.is_file():
-        raise ChaosError(f"there is no scenario {name!r}: name a TOML file or one of {', '.join(BUILT_IN)}")
+        raise ChaosError(
+            f"there is no scenario {name!r}: give the path of a TOML file, or one of {', '.join(BUILT_IN)}"
+        )
     data = path.read_bytes()
     # Windows PowerShell's `>` writes UTF-16, and some editors begin UTF-8 with a byte order mark.
     text = data.decode("utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig", errors="replace")

@@ -23,8 +23,8 @@ def growth_advice(alive: int, configs: Mapping[str, str], replicas: Iterable[int
     fewer = sum(count < factor for count in replicas)
     if fewer and alive >= factor:
         advice.append(
-            f"Partitions with fewer than {factor} replicas: {fewer}. `ottla topics reassign --replication-factor "
-            f"{factor} --wait` adds them."
+            f"Partitions with fewer than {factor} replicas: {fewer}. Run `ottla topics reassign --replication-factor "
+            f"{factor} --wait` to add the missing replicas."
         )
     return advice
 
@@ -35,7 +35,10 @@ def host_advice(brokers: int, hosts: int, configs: Mapping[str, str]) -> list[st
     if not hosts < factor <= brokers:
         return []
     return [
-        f"New topics cannot get {factor} replicas (default.replication.factor): that needs {factor} hosts, not {hosts}."
+        (
+            f"New topics cannot get {factor} replicas (default.replication.factor): that needs {factor} hosts, but the "
+            f"cluster has {hosts}."
+        )
     ]
 
 
@@ -45,4 +48,9 @@ def level_advice(level: int, supported: Iterable[int]) -> list[str]:
     if possible <= level:
         return []
     command = f"`ottla cluster raise-level {possible}`"
-    return [f"All nodes support the metadata level {possible}. If you will not return to the last release: {command}"]
+    return [
+        (
+            f"All nodes support metadata level {possible}. Once you no longer need to roll back to the previous "
+            f"release, run {command}"
+        )
+    ]

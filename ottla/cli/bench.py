@@ -16,15 +16,17 @@ from ottla.common.platforms import require_node_support
 
 app = typer.Typer(
     no_args_is_help=True,
-    help="Measure the throughput, latency and failover of a cluster from this machine. Compare only results of one "
-    "run: machines differ.",
+    help="Measure the throughput, latency and failover of a cluster from this machine. Results depend on the "
+    "machine, so only compare results from the same run.",
 )
 
-TopicOption = Annotated[str, typer.Option("--topic", help="Default: a new topic with 3 replicas, deleted afterwards.")]
+TopicOption = Annotated[
+    str, typer.Option("--topic", help="The topic to use. Default: a new topic with 3 replicas, deleted afterwards.")
+]
 Records = Annotated[int, typer.Option("--records", "-n")]
 Size = Annotated[int, typer.Option("--size", help="Size of a record's value, in bytes.")]
-Partitions = Annotated[int, typer.Option("--partitions", help="Partitions of a new topic.")]
-Replicas = Annotated[int, typer.Option("--replication-factor", help="Replicas of a new topic.")]
+Partitions = Annotated[int, typer.Option("--partitions", help="The number of partitions of a new topic.")]
+Replicas = Annotated[int, typer.Option("--replication-factor", help="The replication factor of a new topic.")]
 Rate = Annotated[int, typer.Option("--rate", help="Records per second.")]
 
 
@@ -48,7 +50,7 @@ def produce(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Measure how many records per second one producer gets acknowledged by all in-sync replicas."""
+    """Measure how many records per second one producer can write with acks=all."""
     from ottla.bench.throughput import produce
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
@@ -120,7 +122,7 @@ def latency(
 @app.command()
 def failover(
     directory: Annotated[
-        Path, typer.Option("--dir", envvar="OTTLA_LOCAL_DIR", help="A running cluster of `ottla local`, secure or not.")
+        Path, typer.Option("--dir", envvar="OTTLA_LOCAL_DIR", help="The directory of a running `ottla local` cluster.")
     ] = Path("ottla-data"),
     how: Annotated[LeaderFault, typer.Option(help="kill: SIGKILL, pause: SIGSTOP, stop: SIGTERM.")] = LeaderFault.KILL,
     rounds: Annotated[int, typer.Option(help="How many times the leader fails.")] = 20,

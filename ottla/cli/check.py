@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.common.wording import counted
 
 POLL_S = 0.5
 
@@ -25,13 +26,13 @@ def check(
         int | None,
         typer.Option(
             metavar="NODE",
-            help="Check instead that no partition and no quorum needs this node or its host. Nothing is stopped.",
+            help="Check instead whether this node and its host can be stopped safely. Nothing is stopped.",
         ),
     ] = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Check that every node serves, every replica is in sync and without known damage, and a record can be written
+    """Check that every node is up, every replica is in sync and has no known damage, and a record can be written
     and read. Exit code 0 if so.
     """
     from ottla.client.cluster_check import check_cluster
@@ -50,8 +51,9 @@ def check(
     elif not health.problems:
         verdict = "healthy, but see the warning" if health.warnings else "healthy"
         echo(
-            f"{verdict}: nodes that serve: {health.nodes}, partitions in sync: {health.partitions}, a record written "
-            f"and read back in {health.round_trip_s * 1000:.0f} ms"
+            f"{verdict}: {counted(health.nodes, 'node is', 'nodes are')} up, "
+            f"{counted(health.partitions, 'partition is', 'partitions are')} in sync, and a record was written and "
+            f"read back in {health.round_trip_s * 1000:.0f} ms"
         )
     else:
         echo(f"ottla: not healthy: {'; '.join(health.problems)}", err=True)

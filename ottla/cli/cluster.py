@@ -138,7 +138,7 @@ def _wrong_clock(node_id: int, off_ms: int) -> str:
     side = "ahead of" if off_ms > 0 else "behind"
     return (
         f"The clock of node {node_id} is {by} {side} the others'; correct it. Until then the node uses the majority's "
-        f"time, and deletes nothing because of its age."
+        "time, and does not delete any data based on age."
     )
 
 
@@ -158,7 +158,7 @@ def raise_level(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Raise the metadata level after all nodes run a newer release. This cannot be undone."""
+    """Raise the metadata level once all nodes have been upgraded. This cannot be undone."""
 
     async def work() -> int:
         from ottla.client.admin import Admin
@@ -244,7 +244,9 @@ def remove(node: Node, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, j
 
 @quorum_app.command()
 def transfer(
-    node: Annotated[int, typer.Argument(metavar="[NODE]", help="Default: the voter with the most complete log.")] = -1,
+    node: Annotated[
+        int, typer.Argument(metavar="[NODE]", help="The new leader. Default: the voter with the most complete log.")
+    ] = -1,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:

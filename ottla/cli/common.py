@@ -43,8 +43,8 @@ Bootstrap = Annotated[
         "--bootstrap",
         envvar="OTTLA_BOOTSTRAP",
         metavar="HOST:PORT[,HOST:PORT]",
-        help="gRPC addresses of one or more nodes, which know the addresses of the others. Of the default "
-        "addresses, the first that responds is used.",
+        help="The gRPC addresses of one or more nodes; the other nodes are discovered from them. By default, the "
+        "first of the default addresses that responds is used.",
         show_default=True,
         callback=reachable_bootstrap,
     ),

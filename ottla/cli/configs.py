@@ -11,14 +11,19 @@ Set = Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", hel
 Unset = Annotated[
     list[str] | None,
     typer.Option(
-        "--unset", metavar="KEY", help="Remove a value, so that the next source in order takes effect. Can be repeated."
+        "--unset",
+        metavar="KEY",
+        help="Remove a value, so that the setting falls back to its next source. Can be repeated.",
     ),
 ]
 
 
 def broker_configs(
     broker: Annotated[
-        int | None, typer.Option("--broker", metavar="NODE", help="One broker. Default: the settings for all brokers.")
+        int | None,
+        typer.Option(
+            "--broker", metavar="NODE", help="The id of a single broker. Default: the settings for all brokers."
+        ),
     ] = None,
     set_: Set = None,
     unset: Unset = None,

@@ -19,10 +19,10 @@ def demo(
         ),
     ] = None,
     web: Annotated[
-        bool, typer.Option("--web", help="Then open the web console, and keep the cluster until Ctrl-C.")
+        bool, typer.Option("--web", help="Afterwards, open the web console and keep the cluster running until Ctrl-C.")
     ] = False,
 ) -> None:
-    """Stream a file through three nodes, kill the leader meanwhile, and compare the output with the file.
+    """Stream a file through three nodes, kill the leader midway, and compare the output with the file.
 
     Exit code 0 only if every byte arrived once and in order.
     """

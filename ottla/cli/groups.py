@@ -101,15 +101,18 @@ def describe(
         bool, typer.Option("--state", help="Show state, coordinator and assignor instead of offsets.")
     ] = False,
     verbose: Annotated[
-        bool, typer.Option(help="Also show the members' partitions, and epochs and times of offsets.")
+        bool, typer.Option(help="Also show each member's partitions, and the epoch and time of each offset.")
     ] = False,
     sample_s: Annotated[
-        float, typer.Option(help="Seconds between two measurements of a group with lag. 0: measure once.")
+        float,
+        typer.Option(
+            help="How many seconds to wait between two measurements of a lagging group. Use 0 to measure once."
+        ),
     ] = 1.0,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Show offsets, lag and members of groups, and why a group makes no progress.
+    """Show offsets, lag and members of groups, and why a group is not making progress.
 
     Example: ottla groups describe billing
     """
@@ -154,9 +157,9 @@ def delete(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Delete groups without members, with their offsets and the retry logs in which nothing waits.
+    """Delete groups that have no members, along with their offsets and any retry logs without pending records.
 
-    It names each of their topics that stays, with the reason.
+    If one of a group's topics is kept, the command says why.
 
     Example: ottla groups delete billing
     """
@@ -193,7 +196,7 @@ def delete_offsets(
 ) -> None:
     """Delete a group's offsets in topics that no member reads.
 
-    A share group must have no members, and loses its offsets in whole topics only.
+    A share group must have no members, and its offsets can only be deleted for whole topics.
 
     Example: ottla groups delete-offsets billing --topic orders:0,1
     """
@@ -240,7 +243,7 @@ def configs(
 def require_groups(group: Sequence[str] | None, all_groups: bool) -> None:
     """Exit with usage help unless groups are named or all are requested."""
     if bool(group) == all_groups:
-        raise typer.BadParameter("name groups, or use --all-groups")
+        raise typer.BadParameter("specify at least one group, or use --all-groups")
 
 
 async def names(admin: Any, group: Sequence[str] | None) -> list[str]:
@@ -263,7 +266,7 @@ def words_of(hint: str, text: str, known: Sequence[str]) -> list[str]:
     words = [word.strip() for word in text.split(",") if word.strip()]
     for word in words:
         if word.lower() not in [known_word.lower() for known_word in known]:
-            raise typer.BadParameter(f"{word!r} is none of {', '.join(known)}", param_hint=hint)
+            raise typer.BadParameter(f"{word!r} is not one of {', '.join(known)}", param_hint=hint)
     return words
 
 

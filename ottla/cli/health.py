@@ -15,7 +15,7 @@ def health(
             "--address",
             envvar="OTTLA_BOOTSTRAP",
             metavar="HOST:PORT",
-            help="The gRPC address of a node. Of several, the first that responds is checked.",
+            help="The gRPC address of a node. If you give several, the first that responds is checked.",
         ),
     ] = common.DEFAULT_BOOTSTRAP,
 ) -> None:

@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import common, topic_files
 from ottla.common.platforms import require_node_support
+from ottla.common.wording import counted
 
 if TYPE_CHECKING:
     from ottla.local.cluster import LocalCluster
@@ -20,14 +21,14 @@ app = typer.Typer(
 
 Dir = Annotated[Path, typer.Option("--dir", envvar="OTTLA_LOCAL_DIR", help="The cluster's directory.")]
 DEFAULT_DIR = Path("ottla-data")
-NodeId = Annotated[int, typer.Argument(metavar="NODE", help="The node's id from `ottla local status`.")]
-Nodes = Annotated[int | None, typer.Option("--nodes", help="The number of nodes of a new cluster.", show_default="3")]
+NodeId = Annotated[int, typer.Argument(metavar="NODE", help="The node's id, as shown by `ottla local status`.")]
+Nodes = Annotated[int | None, typer.Option("--nodes", help="The number of nodes in a new cluster.", show_default="3")]
 BasePort = Annotated[
     int | None,
     typer.Option(
         "--base-port",
-        help="Node N of a new cluster serves gRPC clients at this port + N, other nodes at + 100 + N, Kafka clients at "
-        "+ 200 + N, and HTTP at + 300 + N.",
+        help="The base port of a new cluster. Node N listens on base + N for gRPC clients, base + 100 + N for other "
+        "nodes, base + 200 + N for Kafka clients, and base + 300 + N for HTTP.",
         show_default="19090",
     ),
 ]
@@ -60,7 +61,7 @@ def init(
         json,
         _cluster_json(cluster),
         *(f"wrote {node.config}" for node in cluster.nodes),
-        f"`ottla local up{_dir_option(directory)}` starts it",
+        f"start the cluster with `ottla local up{_dir_option(directory)}`",
     )
 
 
@@ -76,11 +77,14 @@ def up(
     ] = False,
     topics: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Create the missing topics, ACLs and quotas of this file for `ottla apply`."),
+        typer.Option(
+            metavar="FILE",
+            help="Create any missing topics, ACLs and quotas from this file, which has the format of `ottla apply`.",
+        ),
     ] = None,
     json: common.Json = False,
 ) -> None:
-    """Start all nodes that are not running, and wait until they serve. Creates the cluster if there is none."""
+    """Start all nodes that are not running, and wait until they are ready. Creates the cluster if there is none."""
     from ottla.local.cluster import LocalCluster
 
     create_topics = topic_files.creator(topics) if topics else None
@@ -88,8 +92,8 @@ def up(
         cluster = common.guarded(lambda: LocalCluster(directory))
         if nodes is not None or base_port is not None or set_:
             common.fail(
-                f"there is a cluster in {directory} already: --nodes, --base-port and --set are only for new ones. "
-                f"Edit its node*.toml, delete the directory, or use another with --dir"
+                f"there is already a cluster in {directory}, and --nodes, --base-port and --set apply only to new "
+                "clusters. Edit its node*.toml, delete the directory, or use another with --dir"
             )
         if secure and not cluster.is_secure:
             common.fail(
@@ -98,14 +102,14 @@ def up(
             )
     else:
         cluster = _init_cluster(directory, nodes, base_port, set_, secure)
-    with common.waiting(f"starting {len(cluster.nodes)} nodes"):
+    with common.waiting(f"starting {counted(len(cluster.nodes), 'node')}"):
         common.run(cluster.up(common.guarded(cluster.start_stopped)))
         url = common.run(cluster.enable_backup()) if backup else ""
         facts, lines = create_topics(cluster) if create_topics else ({}, [])
     common.report(
         json,
         _cluster_json(cluster) | ({"backup": url} if backup else {}) | facts,
-        f"{len(cluster.nodes)} nodes serve; --bootstrap {cluster.bootstrap}\n"
+        f"{counted(len(cluster.nodes), 'node is', 'nodes are')} up; --bootstrap {cluster.bootstrap}\n"
         f"Kafka clients: {','.join(node.kafka for node in cluster.nodes)}",
         *_http_lines(cluster),
         *([f"Backup: {url}"] if backup else []),
@@ -116,19 +120,19 @@ def up(
 
 @app.command()
 def start(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Start one node and wait until it serves."""
+    """Start one node and wait until it is ready."""
     from ottla.local.cluster import LocalCluster
 
     cluster = common.guarded(lambda: LocalCluster(directory))
     pid = common.guarded(lambda: cluster.start(node))
     with common.waiting(f"starting node {node}"):
         common.run(cluster.wait_serving([node]))
-    common.report(json, _state(node, pid, "running"), f"node {node} serves (process {pid})")
+    common.report(json, _state(node, pid, "running"), f"node {node} is up (process {pid})")
 
 
 @app.command()
 def kill(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Kill a node with SIGKILL, like a crash."""
+    """Kill a node with SIGKILL, to simulate a crash."""
     from ottla.local.cluster import LocalCluster
 
     pid = common.guarded(lambda: LocalCluster(directory).kill(node))
@@ -155,7 +159,7 @@ def resume(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False
 
 @app.command()
 def stop(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Stop a node with SIGTERM. Its leaderships move first, so that clients are hardly interrupted."""
+    """Stop a node gracefully with SIGTERM. It hands over leadership first, so clients barely notice."""
     from ottla.local.cluster import LocalCluster
 
     with common.waiting(f"stopping node {node}"):
@@ -165,7 +169,7 @@ def stop(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) 
 
 @app.command()
 def status(directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
-    """Show the state of every node. role: leader or follower of the metadata quorum."""
+    """Show the state of every node, and whether it is a leader or follower in the metadata quorum."""
     from ottla.local.cluster import LocalCluster
 
     cluster = common.guarded(lambda: LocalCluster(directory))

@@ -10,6 +10,7 @@ from ottla.client.errors import ClientError, UnreadableRecordsError
 from ottla.client.offsets import IsolationLevel, OffsetSpec
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.client.security.client_config import has_claim_check_url
+from ottla.common.wording import counted
 
 POLL_S = 0.1
 """A poll that reaches the end over markers or aborted records returns only after this time."""
@@ -112,7 +113,9 @@ async def _chosen(consumer: Consumer, topic: str, partitions: Sequence[int] | No
         return known
     for partition in partitions:
         if not 0 <= partition < len(known):
-            raise ClientError(f"{topic} has partitions 0 to {len(known) - 1}; there is no partition {partition}")
+            raise ClientError(
+                f"{topic} has {counted(len(known), 'partition')}, numbered from 0; there is no partition {partition}"
+            )
     return [TopicPartition(topic, partition) for partition in partitions]
 
 

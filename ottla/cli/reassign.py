@@ -200,7 +200,7 @@ def _ids(text: str) -> list[int]:
     try:
         return [int(node_id) for node_id in text.split(",") if node_id]
     except ValueError:
-        raise typer.BadParameter(f"{text!r} is not like 4,2,3", param_hint="--replicas") from None
+        raise typer.BadParameter(f"{text!r} is not a list of node ids such as 4,2,3", param_hint="--replicas") from None
 
 
 def id_list(ids: Sequence[int]) -> str:

@@ -15,6 +15,7 @@ from ottla.cli import common
 from ottla.cli.completion import Topic
 from ottla.cli.lines import lines
 from ottla.cli.terminal import echo
+from ottla.common.wording import counted
 
 Tombstones = Annotated[
     bool, typer.Option("--tombstones", "-Z", help="Send an empty value as a tombstone, for example `k:` with -k :")
@@ -28,7 +29,7 @@ Group = Annotated[
     typer.Option(
         "--group",
         "-g",
-        help="Join this group, and commit offsets. A partition starts at the group's offset, also with "
+        help="Join this group and commit offsets. Reading starts at the group's committed offset, even with "
         "--from-beginning, or at the oldest record if the group has none.",
     ),
 ]
@@ -68,14 +69,15 @@ class Codec(StrEnum):
 def produce(
     topic: Topic,
     values: Annotated[
-        list[str] | None, typer.Argument(help="One for each record. Default: the lines of standard input.")
+        list[str] | None,
+        typer.Argument(help="The values to send, one per record. Default: the lines of standard input."),
     ] = None,
     file: Annotated[
         Path | None, typer.Option("--file", "-f", help="Read the lines of this file instead of standard input.")
     ] = None,
     key_separator: KeySeparator = "",
     partition: Annotated[
-        int | None, typer.Option("--partition", "-p", help="Default: the partition of the key.")
+        int | None, typer.Option("--partition", "-p", help="The partition to write to. Default: chosen by the key.")
     ] = None,
     header: Annotated[
         list[str] | None,
@@ -83,12 +85,12 @@ def produce(
     ] = None,
     compression: Annotated[Codec, typer.Option("--compression", "-z")] = Codec.NONE,
     tombstones: Tombstones = False,
-    acks: Annotated[str, typer.Option(help="all, leader or none.")] = "all",
+    acks: Annotated[str, typer.Option(help="Which replicas must acknowledge a record: all, leader or none.")] = "all",
     max_block: Annotated[float, typer.Option(help="How many seconds to wait for the topic's metadata.")] = 5.0,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Send records: the arguments, the lines of a file, or those of standard input.
+    """Send records to a topic, from the arguments, a file or standard input (one record per line).
 
     Examples: ottla produce orders one two; echo 'apple:one' | ottla produce orders -k :
 
@@ -128,7 +130,7 @@ def produce(
 
     sent = common.run(work())
     if not json:
-        echo(f"sent {sent} record{'s' * (sent != 1)} to {topic}", err=True)
+        echo(f"sent {counted(sent, 'record')} to {topic}", err=True)
 
 
 async def _arguments(values: list[str]) -> AsyncIterator[bytes]:
@@ -163,7 +165,8 @@ def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, byte
     if not delimiter:
         common.fail(
             f"line {before + 1}, {line[:60].decode(errors='replace')!r}, has no key separator {separator!r}. The "
-            f"{before} lines before it were sent. Omit --key-separator to send records without keys"
+            f"{counted(before, 'line before it was', 'lines before it were')} sent. Omit --key-separator to send "
+            "records without keys"
         )
     return key, value
 
@@ -171,7 +174,7 @@ def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, byte
 def consume(
     topic: Topic,
     partition: Annotated[
-        list[int] | None, typer.Option("--partition", "-p", help="Can be repeated. Default: all.")
+        list[int] | None, typer.Option("--partition", "-p", help="A partition to read. Can be repeated. Default: all.")
     ] = None,
     from_beginning: Annotated[bool, typer.Option("--from-beginning", help="Start at the oldest record.")] = False,
     offset: From = "",
@@ -193,7 +196,7 @@ def consume(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Print records. Starts with new records unless an option says otherwise.
+    """Print the records of a topic. By default, only new records are printed.
 
     Examples: ottla consume orders --from-beginning -e; ottla consume orders -o -10 -f '%o %k %v\\n'
     """
@@ -251,7 +254,7 @@ def _start(offset: str, timestamp: str) -> Any:
         return int(offset)
     except ValueError:
         raise typer.BadParameter(
-            f"{offset!r} is none of earliest, latest, a number, -N", param_hint="--offset"
+            f"{offset!r} is not a valid offset: use earliest, latest, a number or -N", param_hint="--offset"
         ) from None
 
 
@@ -263,7 +266,8 @@ def milliseconds(text: str, option: str = "--timestamp") -> int:
         return round(datetime.fromisoformat(text).astimezone().timestamp() * 1000)
     except ValueError:
         raise typer.BadParameter(
-            f"{text!r} is neither like 2026-11-23T12:00:00 nor milliseconds", param_hint=option
+            f"{text!r} is not a valid time: use the format 2026-11-23T12:00:00, or milliseconds since 1970",
+            param_hint=option,
         ) from None
 
 
@@ -275,7 +279,7 @@ def offsets(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Show the earliest and latest offset of each partition, and optionally the first one at a time."""
+    """Show the earliest and latest offset of each partition, and optionally the offset for a timestamp."""
     from ottla.client.admin import Admin
     from ottla.client.offsets import OffsetSpec
 

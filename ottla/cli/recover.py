@@ -13,6 +13,7 @@ import typer
 from ottla.cli import common
 from ottla.cli.terminal import echo
 from ottla.common.platforms import require_node_support
+from ottla.common.wording import counted
 
 if TYPE_CHECKING:
     from ottla.kraft.recovery import Survivor
@@ -24,8 +25,12 @@ CHOICE = (
 
 
 def recover(
-    config: Annotated[Path | None, typer.Option("--config", help="The node's file, as for `ottla server`.")] = None,
-    set_: Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="As for `ottla server`.")] = None,
+    config: Annotated[
+        Path | None, typer.Option("--config", help="The node's configuration file, as for `ottla server`.")
+    ] = None,
+    set_: Annotated[
+        list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Override a setting, as for `ottla server`.")
+    ] = None,
     look: Annotated[bool, typer.Option("--look", help="Only show the last entry of this node's metadata log.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     json: common.Json = False,
@@ -99,9 +104,9 @@ def _print_metadata(node_id: int, survivor: "Survivor", *, json: bool) -> None:
     common.report(
         json,
         facts,
-        f"node {node_id} of cluster {survivor.image.cluster_id}: its metadata log goes to "
-        f"entry {survivor.entry} of term {survivor.term}, with {len(survivor.image.topics_by_id)} topics; "
-        f"the voters were {', '.join(map(str, voters))}",
+        f"node {node_id} of cluster {survivor.image.cluster_id}: its metadata log goes to entry {survivor.entry} of "
+        f"term {survivor.term}, with {counted(len(survivor.image.topics_by_id), 'topic')}; the voters were "
+        f"{', '.join(map(str, voters))}",
     )
 
 

@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.common.wording import counted
 
 if TYPE_CHECKING:
     from ottla.client.repair import DamageSurvey
@@ -18,20 +19,20 @@ BAR_STEPS = 1000
 def scrub(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Read all logs of all nodes now, and repair damaged records from other replicas. Exit code 0 if all are intact.
 
-    Each node also does this by itself, once a week (log.scrub.interval.ms). It reads at most
-    log.scrub.max.bytes.per.second, which `ottla cluster configs` changes at once. The nodes continue if you interrupt
-    this command.
+    Each node also does this automatically, once a week (log.scrub.interval.ms). It reads at most
+    log.scrub.max.bytes.per.second, which `ottla cluster configs` can change at runtime. The nodes continue if you
+    interrupt this command.
     """
     responses, survey = common.run(_scrub(bootstrap))
     problems = survey.problems() + [
-        f"node {node_id} could not read or compare {response.skipped_logs} logs: its log says why"
+        f"node {node_id} could not read or compare {counted(response.skipped_logs, 'log')}: its log says why"
         for node_id, response in responses.items()
         if response.skipped_logs
     ]
     if json:
         common.print_json({"ok": not problems, "nodes": sorted(responses), "problems": problems})
     elif not problems:
-        echo(f"the logs of {len(responses)} nodes were read, and are intact now")
+        echo(f"the logs of {counted(len(responses), 'node')} were read, and are intact now")
     else:
         for problem in problems:
             echo(f"ottla: {problem}", err=True)
@@ -63,16 +64,18 @@ async def _scrub(bootstrap: str) -> "tuple[dict[int, ScrubResponse], DamageSurve
 
 def accept_loss(
     topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The topic with the damaged records.")],
-    partition: Annotated[int, typer.Option(min=0, max=2**31 - 1, metavar="N", help="Its partition.")],
+    partition: Annotated[
+        int, typer.Option(min=0, max=2**31 - 1, metavar="N", help="The partition with the damaged records.")
+    ],
     offsets: Annotated[
         str,
-        typer.Option(metavar="FIRST-LAST", help="The damaged offsets, exactly as `ottla cluster check` names them."),
+        typer.Option(metavar="FIRST-LAST", help="The damaged offsets, exactly as `ottla cluster check` prints them."),
     ],
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Give up damaged records of which no replica has an intact copy, so that consumers can continue after them.
+    """Accept the loss of damaged records that have no intact copy on any replica, so that consumers can skip them.
 
     Every replica must be running, because one that is down may have the records. The damaged bytes stay in a
     `.damaged` file in the leader's log directory. If the records included a tombstone, the key's older value may

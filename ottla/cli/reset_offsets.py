@@ -14,22 +14,24 @@ Topics = Annotated[
     list[str] | None,
     typer.Option("--topic", metavar="TOPIC[:0,1]", help="The topic, or some of its partitions. Can be repeated."),
 ]
-AllTopics = Annotated[bool, typer.Option("--all-topics", help="All topics with offsets of the group.")]
-ToEarliest = Annotated[bool, typer.Option("--to-earliest", help="To the first record.")]
-ToLatest = Annotated[bool, typer.Option("--to-latest", help="To the end.")]
+AllTopics = Annotated[bool, typer.Option("--all-topics", help="All topics in which the group has offsets.")]
+ToEarliest = Annotated[bool, typer.Option("--to-earliest", help="Reset to the oldest record.")]
+ToLatest = Annotated[bool, typer.Option("--to-latest", help="Reset to the end of the log.")]
 ToCurrent = Annotated[
-    bool, typer.Option("--to-current", help="To the committed offset, or to the end if there is none.")
+    bool, typer.Option("--to-current", help="Reset to the committed offset, or to the end if there is none.")
 ]
-ToOffset = Annotated[int | None, typer.Option(metavar="OFFSET", help="To this offset.")]
-ShiftBy = Annotated[int | None, typer.Option(metavar="N", help="By a number of records; a negative number goes back.")]
+ToOffset = Annotated[int | None, typer.Option(metavar="OFFSET", help="Reset to this offset.")]
+ShiftBy = Annotated[
+    int | None, typer.Option(metavar="N", help="Shift by this number of records; a negative number goes back.")
+]
 ToDatetime = Annotated[
-    str, typer.Option(metavar="YYYY-MM-DDTHH:MM:SS", help="To a time, in UTC unless it has a time zone.")
+    str, typer.Option(metavar="YYYY-MM-DDTHH:MM:SS", help="Reset to this time, in UTC unless it has a time zone.")
 ]
-ByDuration = Annotated[str, typer.Option(metavar="PnDTnHnMnS", help="To a time this long ago.")]
+ByDuration = Annotated[str, typer.Option(metavar="PnDTnHnMnS", help="Reset to the current time minus this duration.")]
 FromFile = Annotated[
     Path | None,
     typer.Option(
-        metavar="CSV", help="To the offsets in a file that --export has written.", exists=True, dir_okay=False
+        metavar="CSV", help="Reset to the offsets in a file written by --export.", exists=True, dir_okay=False
     ),
 ]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the plan (default).")]

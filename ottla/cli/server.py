@@ -26,19 +26,19 @@ def server(
         typer.Option(
             "--nodes",
             metavar="auto|N",
-            help="Run N nodes on this host, because one node uses about one core. auto chooses N from the cores at the "
-            "first start. The number is stored in log.dir. Default: the stored number, or 1.",
+            help="Run N nodes on this host, because one node uses about one core. auto chooses N from the number of "
+            "cores on the first start. The number is stored in log.dir. Default: the stored number, or 1.",
         ),
     ] = None,
 ) -> None:
     """Run a node in the foreground.
 
     Settings come from these sources, and later ones override earlier ones: defaults, the --config file, the environment
-    (OTTLA_NODE_ID=1 is node.id=1), --set. After SIGTERM or Ctrl-C, the node waits until the cluster can spare it (see
-    safe.stop.timeout.ms), moves its leaderships, and stops. Each further signal skips the current step.
+    (OTTLA_NODE_ID=1 is node.id=1), --set. After SIGTERM or Ctrl-C, the node waits until it is safe to stop (see
+    safe.stop.timeout.ms), hands over leadership, and stops. Each further signal skips the current step.
 
-    With --nodes, node 2 gets the additional nodes 202, 203 and so on. Their ports rise in steps of node.port.step, and
-    their data is in log.dir/nodes. Example: ottla server --config node.toml --nodes auto
+    With --nodes, node 2 gets the additional nodes 202, 203 and so on. Their ports increase in steps of node.port.step,
+    and their data is in log.dir/nodes. Example: ottla server --config node.toml --nodes auto
     """
     require_node_support()
     common.guarded(lambda: _run(config, set_ or [], nodes))

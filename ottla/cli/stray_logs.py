@@ -8,11 +8,15 @@ import typer
 from ottla.cli import common
 from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import human
+from ottla.common.wording import counted, named_nodes
 
 if TYPE_CHECKING:
     from ottla.client.stray_logs import StrayLogCopy, StrayLogSurvey
 
-app = typer.Typer(no_args_is_help=True, help="List, restore and delete records that were set aside after a loss.")
+app = typer.Typer(
+    no_args_is_help=True,
+    help="List, restore and delete records that were set aside after a recovery or an unclean election.",
+)
 
 Topic = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic to which the logs belonged.")]
 TopicId = Annotated[str, typer.Option("--topic-id", help="The topic's id, if several topics had that name.")]
@@ -72,8 +76,8 @@ def restore(
     survey = _survey(bootstrap)
     if survey.silent and not partial:
         common.fail(
-            f"node {', '.join(map(str, survey.silent))} does not respond and may have more of {topic}: "
-            "start it, or add --partial"
+            f"{named_nodes(survey.silent, 'does', 'do')} not respond and may have more of {topic}: start all nodes, "
+            "or add --partial"
         )
     copies = _of_topic(survey, topic, topic_id)
     target = into or topic
@@ -81,7 +85,7 @@ def restore(
     common.report(
         json,
         {"topic": topic, "into": target, "records": count},
-        f"restored {count} records to {target}; `ottla stray-logs delete {topic}` deletes their stray logs",
+        f"restored {counted(count, 'record')} to {target}; `ottla stray-logs delete {topic}` deletes their stray logs",
     )
 
 
@@ -95,7 +99,9 @@ def delete(
 ) -> None:
     """Permanently delete a topic's stray logs on all nodes. An existing topic with that name is not affected."""
     copies = _of_topic(_survey(bootstrap), topic, topic_id)
-    if not yes and not typer.confirm(f"Delete {len(copies)} stray logs of {topic} with their records?", err=True):
+    if not yes and not typer.confirm(
+        f"Delete {counted(len(copies), 'stray log')} of {topic}, including the records?", err=True
+    ):
         raise typer.Exit(1)
 
     async def work() -> None:
@@ -106,7 +112,7 @@ def delete(
                 await admin.delete_stray_log(copy.node_id, copy.log.folder)
 
     common.run(work())
-    common.report(json, [_facts(copy) for copy in copies], f"deleted {len(copies)} stray logs of {topic}")
+    common.report(json, [_facts(copy) for copy in copies], f"deleted {counted(len(copies), 'stray log')} of {topic}")
 
 
 def _survey(bootstrap: str) -> "StrayLogSurvey":
@@ -119,8 +125,7 @@ def _survey(bootstrap: str) -> "StrayLogSurvey":
 
     survey = common.ask(work())
     if survey.silent:
-        nodes = ", ".join(map(str, survey.silent))
-        echo(f"ottla: no response from node {nodes}: its stray logs are unknown", err=True)
+        echo(f"ottla: no response from {named_nodes(survey.silent)}: some stray logs may not be listed", err=True)
     return survey
 
 

@@ -2,7 +2,7 @@
 
 import sys
 from argparse import ArgumentTypeError
-from collections.abc import Callable, Iterator, Sequence, Sized
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -13,6 +13,7 @@ from ottla.cli import common
 from ottla.cli.kafka.options import property_file
 from ottla.cli.security.acl_options import acl_facts
 from ottla.cli.terminal import as_line, echo
+from ottla.common.wording import counted
 
 if TYPE_CHECKING:
     from ottla.local.cluster import LocalCluster
@@ -29,11 +30,13 @@ def apply(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help=f"Only show the differences. The exit code is {DIFFERS} if there are any.")
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Confirm the changes that need it.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Apply risky changes without asking.")] = False,
     create_only: Annotated[
         bool,
         typer.Option(
-            "--create-only", help="Create what is missing, print other differences, and succeed. For compose."
+            "--create-only",
+            help="Only create what is missing. Other differences are printed, but are not an error. Useful in "
+            "compose files.",
         ),
     ] = False,
     replicas: Annotated[
@@ -49,7 +52,7 @@ def apply(
 ) -> None:
     """Make the cluster's topics, ACLs and quotas match a file.
 
-    It deletes nothing, and changes only what the file names. It asks before a change that can delete records, move
+    It deletes nothing, and changes only what the file lists. It asks before a change that can delete records, move
     keys or weaken the guarantees, and before an ACL that can lock clients out. `ottla export` writes such a file.
 
     Example: ottla apply topics.toml --dry-run
@@ -79,7 +82,9 @@ def apply(
     if plan.differences and not dry_run:
         select = select if yes else _confirmed(plan)
         applied, plan = common.run(_run(bootstrap, content, select, wait_s, validate_only=False))
-    lines = _dry_run_lines(file, plan) if dry_run else [f"{_count(applied, 'change')}; the cluster matches {file}"]
+    lines = (
+        _dry_run_lines(file, plan) if dry_run else [f"{counted(len(applied), 'change')}; the cluster matches {file}"]
+    )
     common.report(json, _outcome_facts(applied, plan), *lines)
     if plan.differences:
         raise typer.Exit(DIFFERS)
@@ -98,7 +103,10 @@ async def _run(
                 plan = await (applier.check(select) if validate_only else applier.apply(select))
             except BaseException:
                 if applier.applied:
-                    echo(f"ottla: stopped after {_count(applier.applied, 'change')}; it is safe to repeat", err=True)
+                    echo(
+                        f"ottla: stopped after {counted(len(applier.applied), 'change')}; it is safe to repeat",
+                        err=True,
+                    )
                 raise
     return applier.applied, plan
 
@@ -138,11 +146,15 @@ def _difference_lines(differences: Sequence["Difference"]) -> Iterator[str]:
 
 def _dry_run_lines(file: Path, plan: "Plan") -> Iterator[str]:
     if plan.other_acls:
-        yield f"These ACLs are not in {file}, and stay. `ottla acls remove` revokes them:"
+        yield f"These ACLs are not in {file}, and were kept. Use `ottla acls remove` to revoke them:"
         yield from (as_line(f"  {acl}") for acl in plan.other_acls)
     yield from map(as_line, plan.notes)
     differences = plan.differences
-    yield f"{_count(differences, 'difference')}; nothing was changed" if differences else f"the cluster matches {file}"
+    yield (
+        f"{counted(len(differences), 'difference')}; nothing was changed"
+        if differences
+        else f"the cluster matches {file}"
+    )
 
 
 def creator(path: Path) -> Callable[["LocalCluster"], tuple[dict[str, Any], list[str]]]:
@@ -163,10 +175,10 @@ def _creation_lines(file: Path, applied: Sequence["Difference"], plan: "Plan") -
     """Describe a run that has only created what was missing."""
     yield from _difference_lines(applied)
     if plan.differences:
-        yield f"The cluster differs from {file}, and stays so until you run `ottla apply {file}`:"
+        yield f"The cluster differs from {file}. Run `ottla apply {file}` to make these changes:"
         yield from _difference_lines(plan.differences)
     else:
-        yield f"{_count(applied, 'change')}; the cluster matches {file}"
+        yield f"{counted(len(applied), 'change')}; the cluster matches {file}"
 
 
 def _outcome_facts(applied: Sequence["Difference"], plan: "Plan") -> dict[str, Any]:
@@ -190,10 +202,6 @@ def _difference_facts(difference: "Difference") -> dict[str, Any]:
     if isinstance(subject, Acl):
         return {"acl": acl_facts(acl_message(subject)), **facts}
     return ({"topic": subject} if isinstance(subject, str) else {"quota": dict(subject)}) | facts
-
-
-def _count(items: Sized, noun: str) -> str:
-    return f"{len(items)} {noun}{'s' * (len(items) != 1)}"
 
 
 @contextmanager
@@ -235,7 +243,7 @@ def export(
 ) -> None:
     """Write the topics, ACLs and quotas of Ottla or Apache Kafka as a file for `ottla apply`.
 
-    Comments at its top name what the file lacks.
+    Comments at the top of the file list anything that could not be exported.
 
     Example: ottla export --bootstrap-server kafka:9092 --output exported.toml
     """
@@ -266,7 +274,10 @@ def export(
         sys.stdout.write(text)
     else:
         common.guarded(lambda: output.write_text(text, encoding="utf-8", newline="\n"))
-        echo(f"wrote {output}: topics {len(file.topics)}, ACLs {len(file.acls)}, quotas {len(file.quotas)}")
+        echo(
+            f"wrote {output}: {counted(len(file.topics), 'topic')}, {counted(len(file.acls), 'ACL')}, "
+            f"{counted(len(file.quotas), 'quota')}"
+        )
     if output is not None or not sys.stdout.isatty():
         for note in notes:
             echo(as_line(f"note: {note}"), err=True)

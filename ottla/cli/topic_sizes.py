@@ -7,6 +7,7 @@ import msgspec
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.common.wording import named_nodes
 
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
@@ -32,8 +33,7 @@ def topic_sizes(bootstrap: str, *, exclude_internal: bool) -> list[TopicSize]:
             topics = [topic for topic in await admin.topics() if not (exclude_internal and topic.internal)]
             logs, silent = await _logs(admin)
             if silent:
-                nodes = ", ".join(map(str, silent))
-                echo(f"ottla: no response from node {nodes}: some sizes are unknown", err=True)
+                echo(f"ottla: no response from {named_nodes(silent)}: some sizes are unknown", err=True)
             return [_size(topic, logs.get(topic.name, []), silent) for topic in topics]
 
     return common.ask(work())

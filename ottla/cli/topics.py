@@ -9,6 +9,7 @@ from ottla.cli.completion import Topic, topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, human, partition_storage, table, topic_sizes
+from ottla.common.wording import counted
 
 KEYS_MOVE = (
     "With more partitions, many keys move to another one. Their old records stay, so consumers may get a key's records "
@@ -25,13 +26,20 @@ Config = Annotated[
 @app.command()
 def create(
     topic: Topic,
-    partitions: Annotated[int, typer.Option(help="The number of partitions. -1: the cluster's num.partitions.")] = -1,
+    partitions: Annotated[
+        int, typer.Option(help="The number of partitions, or -1 for the cluster's num.partitions.")
+    ] = -1,
     replication_factor: Annotated[
-        int, typer.Option(help="Replicas of each partition. -1: the cluster's default.replication.factor.")
+        int,
+        typer.Option(help="The number of replicas per partition, or -1 for the cluster's default.replication.factor."),
     ] = -1,
     config: Config = None,
     replica_assignment: Annotated[
-        str, typer.Option(metavar="1:2:3,2:3:1", help="Brokers of partition 0, 1, ..., instead of numbers.")
+        str,
+        typer.Option(
+            metavar="1:2:3,2:3:1",
+            help="The brokers for each partition, in order. Replaces --partitions and --replication-factor.",
+        ),
     ] = "",
     if_not_exists: Annotated[bool, typer.Option(help="Succeed if the topic already exists.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
@@ -80,8 +88,8 @@ def create(
 def _created_text(topic: str, created: Any) -> str:
     partitions, replicas = created.partitions, created.replication_factor
     return (
-        f"created {topic}: {partitions} partition{'s' * (partitions > 1)}, "
-        f"{replicas} replica{'s' * (replicas > 1)}{' each' * (partitions > 1)}"
+        f"created {topic}: {counted(partitions, 'partition')}, "
+        f"{counted(replicas, 'replica')}{' each' * (partitions > 1)}"
     )
 
 
@@ -97,7 +105,9 @@ def _assignments(text: str) -> list[list[int]]:
     try:
         return [[int(node) for node in part.split(":")] for part in text.split(",") if part]
     except ValueError:
-        raise typer.BadParameter(f"{text!r} is not like 1:2:3,2:3:1", param_hint="--replica-assignment") from None
+        raise typer.BadParameter(
+            f"{text!r} is not a replica assignment such as 1:2:3,2:3:1", param_hint="--replica-assignment"
+        ) from None
 
 
 @app.command(name="list")
@@ -140,7 +150,7 @@ def describe(
 ) -> None:
     """Show leaders, replicas, in-sync replicas (ISR), eligible leader replicas (ELR) and settings.
 
-    With an object store, also show local and remote sizes, and why a partition does not upload or free its disk.
+    With an object store, also show local and remote sizes, and why a partition is not uploading or freeing disk space.
 
     With --under-replicated or --unavailable, the exit code is 1 if there are such partitions.
     """

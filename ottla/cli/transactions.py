@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-app = typer.Typer(no_args_is_help=True, help="List, describe and abort transactions, and find those that hang.")
+app = typer.Typer(no_args_is_help=True, help="List, describe and abort transactions, and find hanging ones.")
 
 ID = typer.Argument(metavar="ID", help="The producer's transactional id.", show_default=False)
 
@@ -67,7 +67,7 @@ def describe(
 def find_hanging(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Show the transactions that are open in a partition although no coordinator knows them.
 
-    They never time out, so read_committed consumers and compaction wait until you abort them. They are left by a loss
+    They never time out, so read_committed consumers and compaction wait until you abort them. They are caused by a loss
     of records, such as an unclean election. The command checks all partitions that have a leader, and fails if a
     coordinator that it needs does not answer.
     """
@@ -87,8 +87,12 @@ def find_hanging(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: c
 def abort(
     transactional_id: Annotated[str | None, ID] = None,
     topic: Annotated[str | None, typer.Option(help="The topic of a hanging transaction.")] = None,
-    partition: Annotated[int | None, typer.Option(min=0, max=2**31 - 1, help="Its partition.")] = None,
-    start_offset: Annotated[int | None, typer.Option(min=0, max=2**63 - 1, help="Its first offset.")] = None,
+    partition: Annotated[
+        int | None, typer.Option(min=0, max=2**31 - 1, help="The partition of a hanging transaction.")
+    ] = None,
+    start_offset: Annotated[
+        int | None, typer.Option(min=0, max=2**63 - 1, help="The first offset of a hanging transaction.")
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,

@@ -26,7 +26,7 @@ def trim(
         ),
     ] = "",
     partition: Annotated[
-        list[int] | None, typer.Option("--partition", "-p", help="Can be repeated. Default: all.")
+        list[int] | None, typer.Option("--partition", "-p", help="A partition to trim. Can be repeated. Default: all.")
     ] = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,

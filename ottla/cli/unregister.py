@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.common.wording import counted
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -23,7 +24,8 @@ def unregister(
 ) -> None:
     """Remove a node that is permanently lost. If it returns, it registers again.
 
-    Refused while it is alive, has a vote in the metadata quorum, or holds the last copy of a partition's records.
+    This is refused while the node is alive, has a vote in the metadata quorum, or holds the last copy of a partition's
+    records.
     """
 
     async def work() -> int:
@@ -38,8 +40,8 @@ def unregister(
     common.report(json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster")
     if left and not json:
         echo(
-            f"{left} replicas are still assigned to it: `ottla topics reassign --move-off {node}` moves them, or "
-            "removes those for which there is no other node",
+            f"{counted(left, 'replica is', 'replicas are')} still assigned to it: `ottla topics reassign --move-off "
+            f"{node}` moves them, or removes those for which there is no other node",
             err=True,
         )
 

@@ -13,6 +13,7 @@ from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, s
 from ottla.client.producer import Producer
 from ottla.client.repair import damage_in, describe_log_dirs
 from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
+from ottla.common.wording import counted, named_nodes
 from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import admin_pb2 as pb
 
@@ -87,7 +88,7 @@ class _CheckAttempt:
             damage = damage_in(responses, [node_id for node_id in silent if node_id not in fenced]).problems()
             problems += damage[:DAMAGE_MAX]
             if len(damage) > DAMAGE_MAX:
-                problems.append(f"there are {len(damage) - DAMAGE_MAX} more findings about damage")
+                problems.append(f"{counted(len(damage) - DAMAGE_MAX, 'more finding')} about damage")
             warnings = _stray_logs(stray_logs_in(responses))
             if any(topic.uses_object_store for topic in topics):
                 self.waits_for = "the state of the backup"
@@ -112,15 +113,15 @@ def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
     if whole := [copy.log.topic for copy in copies if not copy.log.truncated]:
         topics = sorted(set(whole), key=_internal_last)
         warnings.append(
-            f"metadata was lost, and the nodes have {len(whole)} stray logs of {_name_list(topics)}: "
+            f"metadata was lost, and the nodes have {counted(len(whole), 'stray log')} of {_name_list(topics)}: "
             f"`ottla stray-logs list` shows them, `ottla stray-logs restore {topics[0]}` restores records"
         )
     if truncated := [copy.log.topic for copy in copies if copy.log.truncated]:
         topics = sorted(set(truncated), key=_internal_last)
         warnings.append(
             f"records of {_name_list(topics)} that may have been acknowledged were truncated, and are in "
-            f"{len(truncated)} stray logs: `ottla stray-logs list` shows them, "
-            f"`ottla stray-logs restore {topics[0]} --append` publishes them again"
+            f"{counted(len(truncated), 'stray log')}: `ottla stray-logs list` shows them, `ottla stray-logs restore "
+            f"{topics[0]} --append` publishes them again"
         )
     return warnings
 
@@ -146,12 +147,12 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     problems = []
     if cluster.controller_id < 0:
         problems.append("there is no controller: too few voters are up")
-    gone = [str(broker.node_id) for broker in cluster.brokers if broker.fenced]
+    gone = [broker.node_id for broker in cluster.brokers if broker.fenced]
     if gone:
-        problems.append(f"node {', '.join(gone)} does not serve")
-    full = [str(broker.node_id) for broker in cluster.brokers if broker.disk_full]
+        problems.append(f"{named_nodes(gone, 'is', 'are')} unavailable")
+    full = [broker.node_id for broker in cluster.brokers if broker.disk_full]
     if full:
-        problems.append(f"the disk of node {', '.join(full)} is full")
+        problems.append(f"the disk is full on {named_nodes(full)}")
     for broker in cluster.brokers:
         problems += [f"node {broker.node_id} is degraded: {fault.description}" for fault in broker.degradations]
     problems += _clock_problems(cluster.brokers)
@@ -172,19 +173,19 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
 
 def _clock_problems(brokers: Sequence[pb.Broker]) -> list[str]:
     problems = []
-    wrong = [str(broker.node_id) for broker in brokers if broker.clock_off_ms]
+    wrong = [broker.node_id for broker in brokers if broker.clock_off_ms]
     if len(wrong) > 1 and all(broker.clock_off_ms or broker.fenced for broker in brokers):
         problems.append(
-            f"no majority of the hosts agrees on the time, so nothing expires by age: compare the clocks of node "
-            f"{', '.join(wrong)}, and correct the wrong ones"
+            "no majority of the hosts agrees on the time, so nothing expires by age: compare the clocks of "
+            f"{named_nodes(wrong)}, and correct the wrong ones"
         )
     elif wrong:
-        problems.append(f"the clock of node {', '.join(wrong)} differs from the others'")
+        problems.append(f"the clock differs from the others' on {named_nodes(wrong)}")
     hosts = hosts_of(brokers)
     serving_hosts = hosts.count(broker.node_id for broker in brokers if not broker.fenced)
     if serving_hosts == 1 < hosts.count(broker.node_id for broker in brokers):
         problems.append(
-            "only one host serves, so no majority confirms the time: until another host returns, nothing expires by "
+            "only one host is up, so no majority confirms the time: until another host returns, nothing expires by "
             "age on a node that has restarted or whose clock was set"
         )
     return problems

@@ -412,6 +412,6 @@ def _no_broker(refusals: Sequence[str], silent: Mapping[str, Sequence[str]]) -> 
         others = f"; {len(refusals) - 1} more refused the request, too" if len(refusals) > 1 else ""
         return NoBrokerError(refusals[0] + others + absent)
     return NoBrokerError(
-        f"no broker responds ({causes}): check that the nodes are up and that these are gRPC, not Kafka addresses; "
-        f"`ottla cluster check --wait 30s` waits for nodes that start"
+        f"no broker responds ({causes}): check that the nodes are up and that these are gRPC addresses, not Kafka "
+        "addresses; `ottla cluster check --wait 30s` waits for nodes that are still starting"
     )

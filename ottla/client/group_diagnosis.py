@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from ottla.client.group_facts import GroupFacts, PartitionFacts, TransactionFacts
 from ottla.client.records import TopicPartition
+from ottla.common.wording import counted
 
 REBALANCING = ("PreparingRebalance", "CompletingRebalance")
 NAMES_SHOWN = 3
@@ -57,7 +58,7 @@ def _no_members(group: GroupFacts) -> Iterable[str]:
         yield f"The group has no members{since} and no committed offsets."
     elif group.lag:
         yield (
-            f"The group has no members{since}, and its lag is {_records(group.lag)}. Start a "
+            f"The group has no members{since}, and its lag is {counted(group.lag, 'record')}. Start a "
             f"{'share consumer' if group.is_share else 'consumer'} with group id {group.group_id}."
         )
     elif group.known_lag is None:
@@ -74,15 +75,15 @@ def _rebalancing(group: GroupFacts) -> Iterable[str]:
         joined = (
             "its only member has joined and must send the assignment"
             if alone
-            else f"all {_members(len(group.members))} have joined and wait for the group leader's assignment"
+            else f"all {counted(len(group.members), 'member')} have joined and wait for the group leader's assignment"
         )
         yield f"The group is rebalancing{since}: {joined}."
     else:
-        awaited = "its only member" if alone else f"every one of {_members(len(group.members))}"
+        awaited = "its only member" if alone else f"all {counted(len(group.members), 'member')}"
         yield (
-            f"The group is rebalancing{since}: it waits for {awaited} to rejoin. One that does not poll blocks the "
-            f"others until its max.poll.interval.ms is over; one that died, until its "
-            f"session.timeout.ms is over."
+            f"The group is rebalancing{since}: it is waiting for {awaited} to rejoin. A member that does not poll "
+            "blocks the others until its max.poll.interval.ms expires, and a dead member blocks them until its "
+            "session.timeout.ms expires."
         )
 
 
@@ -155,11 +156,14 @@ def _retrying(group: GroupFacts) -> Iterable[str]:
         return
     when = f", the next in {_span(due_ms - group.now_ms)}" if due_ms > group.now_ms else ""
     yield (
-        f"{_records(waiting)} {'is' if waiting == 1 else 'are'} waiting for a retry{when}: "
+        f"{counted(waiting, 'record is', 'records are')} waiting for a retry{when}: "
         f"`ottla retries list {group.group_id}` says why."
     )
     if is_outage:
-        yield "Its handlers fail for many keys. This is treated as an outage: they pause, and attempts do not count."
+        yield (
+            "Its handlers are failing for many keys. This is treated as an outage: they pause, and attempts do not "
+            "count."
+        )
 
 
 def _gone_topics(group: GroupFacts) -> Iterable[str]:
@@ -201,7 +205,8 @@ def _before_start(group: GroupFacts) -> Iterable[str]:
         lost = sum(partition.start - partition.committed for partition in expired)
         yield (
             f"{_named(expired)}: the committed offset {expired[0].committed} is before the start {expired[0].start}: "
-            f"retention has deleted {_records(lost)} before they were read. Consumers use their auto.offset.reset."
+            f"retention has deleted {counted(lost, 'record')} before they were read. Consumers use their "
+            "auto.offset.reset."
         )
 
 
@@ -212,10 +217,10 @@ def _unread(group: GroupFacts) -> Iterable[str]:
         partition for partition in group.partitions if partition.member is None and partition.exists and partition.lag
     ]
     if unread:
-        waiting = _records(sum(partition.lag or 0 for partition in unread))
+        waiting = counted(sum(partition.lag or 0 for partition in unread), "record")
         yield (
-            f"No member reads {_named(unread)}, where {waiting} wait: the group has "
-            f"committed offsets there, but is no longer subscribed."
+            f"No member reads {_named(unread)}, where the lag is {waiting}: the group has committed offsets there, "
+            "but is no longer subscribed."
         )
 
 
@@ -267,8 +272,8 @@ def progress_findings(group: GroupFacts, earlier: GroupFacts | None) -> Iterable
         worst = min(old, key=lambda partition: partition.committed_ms)
         where = f" of {_name(worst.where)}" if len(old) > 1 else ""
         yield (
-            f"{_named(old)}: the last commit is {_span(group.now_ms - worst.committed_ms)} old although records wait: "
-            f"{_member_text(worst)} is stuck at offset {worst.committed}{where}, paused, or slow."
+            f"{_named(old)}: the last commit is {_span(group.now_ms - worst.committed_ms)} old although records are "
+            f"waiting: {_member_text(worst)} is stuck at offset {worst.committed}{where}, paused, or slow."
         )
 
 
@@ -290,13 +295,13 @@ def _rates(group: GroupFacts, earlier: GroupFacts, *, is_explained: bool) -> Ite
     elif arrived > read:
         limit = "" if group.is_share else f" up to the number of partitions ({len(group.partitions)})"
         yield (
-            f"The lag of {_records(group.lag)} grows: {arrived / seconds:.0f} records per second arrive, "
-            f"{read / seconds:.0f} are {completed}. You can add members{limit}."
+            f"The lag of {counted(group.lag, 'record')} is growing: {arrived / seconds:.0f} records per second "
+            f"arrive, {read / seconds:.0f} are {completed}. You can add members{limit}."
         )
     elif read > arrived:
         left_s = group.lag / ((read - arrived) / seconds)
         yield (
-            f"The group is catching up: the lag is {_records(group.lag)}, {read / seconds:.0f} per second are "
+            f"The group is catching up: the lag is {counted(group.lag, 'record')}, {read / seconds:.0f} per second are "
             f"{completed}, {arrived / seconds:.0f} arrive; about {_span(int(left_s * 1000))} left."
         )
 
@@ -324,7 +329,7 @@ def _idle_members(group: GroupFacts) -> Iterable[str]:
         read = sum(partition.member is not None for partition in group.partitions)
         names = _listed([member.instance_id or member.member_id for member in idle])
         yield (
-            f"{names} {_has_or_have(idle)} no partition: {_members(len(group.members))} share {read}. "
+            f"{names} {_has_or_have(idle)} no partition: {counted(len(group.members), 'member')} share {read}. "
             "Add partitions or remove members."
         )
 
@@ -337,17 +342,16 @@ def _at_the_end(group: GroupFacts) -> Iterable[str]:
 
 def _waits(group: GroupFacts) -> str:
     count = sum(bool(partition.lag) for partition in group.partitions)
-    verb, places = "waits" if group.lag == 1 else "wait", "partition" if count == 1 else "partitions"
-    return f"{_records(group.lag)} {verb} in {count} {places}"
+    return f"{counted(group.lag, 'record is', 'records are')} waiting in {counted(count, 'partition')}"
 
 
 def _plain(group: GroupFacts) -> str:
     if group.state != "Stable":
         return f"The group is {group.state}."
     if not group.partitions:
-        members = _members(len(group.members))
+        members = counted(len(group.members), "member")
         return f"{members}, but no partition: the subscribed topics do not exist or have no partitions."
-    return f"The group reads: {_waits(group)}."
+    return f"The group is consuming: {_waits(group)}."
 
 
 def _state_age(group: GroupFacts) -> str:
@@ -382,14 +386,6 @@ def _listed(names: Sequence[str]) -> str:
     shown = ", ".join(names[:NAMES_SHOWN])
     more = len(names) - NAMES_SHOWN
     return shown if more <= 0 else f"{shown} and {more} more"
-
-
-def _records(count: int) -> str:
-    return f"{count} record" if count == 1 else f"{count} records"
-
-
-def _members(count: int) -> str:
-    return f"{count} member" if count == 1 else f"{count} members"
 
 
 def _has_or_have(subjects: Sequence[object]) -> str:

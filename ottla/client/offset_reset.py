@@ -111,7 +111,7 @@ def duration_ms(text: str) -> int:
     """Parse an ISO 8601 duration such as P1DT2H3M4S. Raises ValueError."""
     match = _DURATION.fullmatch(text)
     if match is None or not any(match.groups()):
-        raise ValueError(f"{text!r} is not like P7D, PT1H30M or P1DT12H (ISO 8601)")
+        raise ValueError(f"{text!r} is not a duration such as P7D, PT1H30M or P1DT12H (ISO 8601)")
     parts = {name: float(value) for name, value in match.groupdict().items() if value}
     return int(timedelta(**parts).total_seconds() * 1000)
 
@@ -121,7 +121,7 @@ def datetime_ms(text: str) -> int:
     try:
         parsed = datetime.fromisoformat(text)
     except ValueError:
-        raise ValueError(f"{text!r} is not like 2026-11-23T12:00:00 (ISO 8601)") from None
+        raise ValueError(f"{text!r} is not a time such as 2026-11-23T12:00:00 (ISO 8601)") from None
     if parsed.tzinfo is None:
         parsed = parsed.replace(tzinfo=UTC)
     return int(parsed.timestamp() * 1000)
@@ -168,4 +168,4 @@ def chosen(text: str) -> tuple[str, list[int] | None]:
     try:
         return topic, [int(number) for number in numbers.split(",")]
     except ValueError:
-        raise ValueError(f"{text!r} is not like orders or orders:0,1,2") from None
+        raise ValueError(f"{text!r} is invalid; write orders or orders:0,1,2") from None

@@ -26,6 +26,7 @@ from ottla.client.records import BYTES, checked_headers_size, no_bytes
 from ottla.client.sender import Sender, SenderSettings
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.common.clock import wall_ms
+from ottla.common.wording import counted
 from ottla.records.batch import HEADER_BYTES
 from ottla.records.compression import Compression
 from ottla.records.key_partition import partition_for_key
@@ -149,7 +150,8 @@ class RecordAccumulator:
             raise self._view.errors.get(topic) or NoBrokerError(f"topic {topic} was deleted")
         if partition is not None and not 0 <= partition < len(view.leaders):
             raise NoPartitionError(
-                f"{topic} has partitions 0 to {len(view.leaders) - 1}; there is no partition {partition}"
+                f"{topic} has {counted(len(view.leaders), 'partition')}, numbered from 0; there is no partition "
+                f"{partition}"
             )
         limit = view.max_message_bytes
         if limit and self._is_uncompressed and size + HEADER_BYTES > limit:

@@ -21,6 +21,6 @@ def too_large(topic: str, limit: int, size: int) -> RecordTooLargeError:
         "set claim.check.url to use an object store" if size > LIMIT_RAISED_TO else f"raise the limit with {command}"
     )
     return RecordTooLargeError(
-        f"a record of {size} bytes is larger than {limit}, the limit of {topic}: make it smaller or compress it, or "
-        f"{remedy}"
+        f"a record of {size} bytes is larger than {limit}, the limit of topic {topic}: make it smaller or compress "
+        f"it, or {remedy}"
     )

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError, NoBrokerError
+from ottla.common.wording import named_nodes
 from ottla.errors import OttlaError
 from ottla.v1 import admin_pb2 as pb
 
@@ -40,7 +41,7 @@ class DamageSurvey(NamedTuple):
         problems += [_being_repaired(node, damaged) for node, damaged in self.ranges if _place(damaged) not in named]
         problems += [f"node {node_id} cannot open a log: {error}; {REOPEN}" for node_id, error in self.unreadable_logs]
         if self.silent:
-            problems.append(f"node {', '.join(map(str, self.silent))} did not say whether its logs are intact")
+            problems.append(f"{named_nodes(self.silent)} did not say whether the logs are intact")
         return problems
 
 

@@ -29,6 +29,7 @@ from ottla.client.errors import (
 )
 from ottla.client.liveness.standby_logins import keep_standby_logins
 from ottla.client.unreported_failures import UnreportedFailures
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode
 from ottla.records.compression import Compression
 from ottla.v1 import log_pb2 as pb
@@ -427,7 +428,7 @@ class Sender:
 
 
 def _describe_records(batch: Batch) -> str:
-    return f"{batch.count} record{'s' * (batch.count > 1)} for {batch.topic}-{batch.partition}"
+    return f"{counted(batch.count, 'record')} for {batch.topic}-{batch.partition}"
 
 
 def _unknown_outcome(batch: Batch, reason: str) -> UnknownOutcomeError:

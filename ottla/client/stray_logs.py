@@ -11,6 +11,7 @@ from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
 from ottla.client.repair import describe_log_dirs
 from ottla.common.clock import wall_ms
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import NO_TIMESTAMP, iter_headers
 from ottla.records.placeholders import decode_with_placeholders
@@ -105,7 +106,7 @@ async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], tar
                     count += len(records)
         except OttlaError as error:
             raise ClientError(
-                f"failed after {count} records for {target}: {error}. The stray logs are unchanged: delete "
+                f"failed after {counted(count, 'record')} for {target}: {error}. The stray logs are unchanged: delete "
                 f"the records in {target} before you try again"
             ) from error
     return count
@@ -141,8 +142,8 @@ async def prepare_target(admin: Admin, target: str, partitions: int, *, append: 
         return
     if len(topic.partitions) < partitions:
         raise ClientError(
-            f"{target} has {len(topic.partitions)} partitions and needs {partitions}: "
-            f"`ottla topics alter {target} --partitions {partitions}` adds them"
+            f"{target} has {counted(len(topic.partitions), 'partition')} and needs {partitions}: `ottla topics alter "
+            f"{target} --partitions {partitions}` adds them"
         )
     if append:
         return

@@ -3,6 +3,7 @@
 import logging
 
 from ottla.client.errors import UndeliveredError
+from ottla.common.wording import counted
 
 log = logging.getLogger("ottla")
 
@@ -38,5 +39,5 @@ class UnreportedFailures:
         self._has_ended = True
 
     def _message(self) -> str:
-        records = "1 record was" if self._count == 1 else f"{self._count} records were"
+        records = counted(self._count, "record was", "records were")
         return f"{records} not delivered, and the futures of `send` were not awaited; the first error: {self._first}"

@@ -18,6 +18,7 @@ from ottla.client.admin import Admin
 from ottla.client.batches import Delivery
 from ottla.client.consumer import Consumer
 from ottla.client.producer import Producer
+from ottla.common.wording import counted
 from ottla.demo.source import Content, ContentCounter, content_of, records_of
 from ottla.demo.timeline import Timeline
 from ottla.demo.watch import LeaderWatch
@@ -100,7 +101,7 @@ def _show_console(cluster: LocalCluster, console: Console) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with suppress(KeyboardInterrupt):
         cluster.start_stopped()
-        console.print(f"The killed node starts again. Console: {url}/failovers (Ctrl-C stops the cluster)")
+        console.print(f"Restarting the killed node. Console: {url}/failovers (Ctrl-C stops the cluster)")
         webbrowser.open(f"{url}/failovers")
         threading.Event().wait()
 
@@ -111,9 +112,9 @@ async def _stream(cluster: LocalCluster, file: Path, content: Content, timeline:
     watch = LeaderWatch(cluster, TOPIC, timeline)
     await watch.poll_cluster()
     timeline.print_event(
-        f"topic {TOPIC!r} has {NODES} replicas; node {watch.leader} leads (leader epoch {watch.epoch})"
+        f"topic {TOPIC!r} has {NODES} replicas; node {watch.leader} is the leader (leader epoch {watch.epoch})"
     )
-    timeline.print_event(f"streaming {file} in: {content.records} records, {content.size} bytes")
+    timeline.print_event(f"streaming {file}: {counted(content.records, 'record')}, {counted(content.size, 'byte')}")
     acks = Acks(kill_at=int(content.records * KILL_AT))
     async with (
         Producer(cluster.bootstrap, linger_ms=1) as producer,
@@ -126,14 +127,14 @@ async def _stream(cluster: LocalCluster, file: Path, content: Content, timeline:
         await _kill(cluster, watch, timeline)
         await sending
         timeline.print_event(
-            f"all {content.records} records are acknowledged; the longest gap between two was "
+            f"{counted(content.records, 'record')} acknowledged; the longest gap between acknowledgements was "
             f"{acks.longest_gap_ms()} ms"
         )
         consumed = await reading
     equal = consumed == content
     timeline.print_event(
-        f"consumed {consumed.size} bytes: "
-        + ("equal to the file, byte for byte" if equal else f"NOT equal to the file's {content.size}"),
+        f"consumed {counted(consumed.size, 'byte')}: "
+        + ("equal to the file, byte for byte" if equal else f"NOT equal to the file's {counted(content.size, 'byte')}"),
         style="bold green" if equal else "bold red",
     )
     return equal

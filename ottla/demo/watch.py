@@ -47,12 +47,15 @@ class LeaderWatch:
                 if self.noticed_s is None and any(
                     broker.node_id == dead and broker.fenced for broker in metadata.brokers
                 ):
-                    self.noticed_s = self._timeline.print_event(f"node {dead} is fenced: the controller has noticed")
+                    self.noticed_s = self._timeline.print_event(
+                        f"the controller has detected the failure and fenced node {dead}"
+                    )
                 partition = metadata.topics[0].partitions[0]
                 if partition.leader_id not in (-1, dead):
                     self.leader, self.epoch = partition.leader_id, partition.leader_epoch
                     self.moved_s = self._timeline.print_event(
-                        f"node {self.leader} leads now (leader epoch {self.epoch}, in sync {list(partition.isr)})",
+                        f"node {self.leader} is the new leader (leader epoch {self.epoch}, in sync "
+                        f"{list(partition.isr)})",
                         style="green",
                     )
                     return

@@ -16,6 +16,7 @@ from ottla.client.json_records import JsonRecord, decode, encode
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.common.clock import real_time
 from ottla.common.durations import Duration, seconds
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.active_fault import ActiveFault, F
 from ottla.lab.faults import Cut, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow
@@ -213,8 +214,8 @@ class Cluster:
             known = (await self._nodes.state()).partitions.items()
             states = {partition.partition: state for partition, state in known if partition.topic == topic}
             raise TimedOutError(
-                f"after {timeout_s:g} s the in-sync replicas of {topic} have not acknowledged all {len(records)} "
-                f"records; partitions: {states}"
+                f"after {timeout_s:g} s the in-sync replicas of {topic} have not acknowledged the "
+                f"{counted(len(records), 'record')}; partitions: {states}"
             ) from None
 
     def read(self, topic: str, count: int | None = None, *, timeout: Duration = TIMEOUT_S) -> list[ConsumerRecord]:

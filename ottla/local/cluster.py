@@ -15,6 +15,7 @@ from ottla.client.pushback import pushback_s
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.secured_channel import SecuredChannel
 from ottla.common.http_proxy import NO_GRPC_PROXY
+from ottla.common.wording import named_nodes
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.local import processes
 from ottla.local.errors import LocalClusterError
@@ -98,7 +99,7 @@ class LocalCluster:
             if node.node_id == node_id:
                 return node
         known = ", ".join(str(node.node_id) for node in self.nodes)
-        raise LocalClusterError(f"there is no node {node_id} in {self.folder}; there are {known}")
+        raise LocalClusterError(f"there is no node {node_id} in {self.folder}; its node ids are {known}")
 
     def start_stopped(self) -> list[LocalNode]:
         """Start all nodes that are not running, and return them. Raises LocalClusterError.
@@ -208,14 +209,14 @@ class LocalCluster:
         except TimeoutError:
             logs = "\n".join(f"the end of {node.log}:\n{processes.last_lines(node, 2)}" for node in waiting.values())
             raise LocalClusterError(
-                f"node {', '.join(map(str, waiting))} does not serve after {timeout_s:g} s; {logs}"
+                f"{named_nodes(waiting, 'is', 'are')} not ready after {timeout_s:g} s; {logs}"
             ) from None
 
     async def _wait_serving(self, node: LocalNode) -> None:
         while not await _serves(node):
             if processes.state(node) is ProcessState.STOPPED:
                 raise LocalClusterError(
-                    f"node {node.node_id} ended while starting; the end of {node.log}:\n{processes.last_lines(node)}"
+                    f"node {node.node_id} exited during startup; the end of {node.log}:\n{processes.last_lines(node)}"
                 )
             await asyncio.sleep(POLL_S)
 

@@ -137,7 +137,7 @@ def main() -> None:
     except (OttlaError, OSError) as error:
         raise SystemExit(f"ottla: {error}") from None
     if step == "users":
-        print(f"The cluster serves. Connect as {ADMIN}:")
+        print(f"The cluster is up. Connect as {ADMIN}:")
         print("\n".join(connection_hints(clients, f"{os.environ['PUBLISHED_HOST']}:{KAFKA_PORTS + 1}")))
         url = f"https://{os.environ['PUBLISHED_HOST']}:{HTTP_PORTS + 1}"
         print(f"Console: {url} (the password of {ADMIN} is in {clients / f'{ADMIN}.toml'})")

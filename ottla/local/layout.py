@@ -127,12 +127,12 @@ def write_configs(
     ConfigurationError for an invalid setting.
     """
     if not 1 <= nodes <= NODES_MAX:
-        raise LocalClusterError(f"--nodes {nodes}: between 1 and {NODES_MAX}")
+        raise LocalClusterError(f"--nodes {nodes}: must be between 1 and {NODES_MAX}")
     if not 1 <= base_port <= 65535 - HTTP_OFFSET - nodes:
-        raise LocalClusterError(f"--base-port {base_port}: between 1 and {65535 - HTTP_OFFSET - nodes}")
+        raise LocalClusterError(f"--base-port {base_port}: must be between 1 and {65535 - HTTP_OFFSET - nodes}")
     if list(folder.glob("node*.toml")):
         raise LocalClusterError(
-            f"there is a cluster in {folder} already: `ottla local up --dir {folder}` starts it, or delete it"
+            f"there is already a cluster in {folder}: start it with `ottla local up --dir {folder}`, or delete it"
         )
     new_nodes = [LocalNode(node, folder.absolute()) for node in range(1, nodes + 1)]
     security = SecurityFiles(folder)

@@ -76,8 +76,8 @@ def check_ports(base_port: int, nodes: int) -> None:
             port = base_port + offset + node
             if port <= 65535 and not _is_free(port):
                 raise LocalClusterError(
-                    f"port {port} of node {node} is in use: choose another --base-port than {base_port}, or stop "
-                    f"the process that uses it (lsof -i :{port})"
+                    f"port {port} of node {node} is in use: choose a --base-port other than {base_port}, or stop the "
+                    f"process that uses it (lsof -i :{port})"
                 )
 
 

@@ -84,7 +84,7 @@ def send(node: LocalNode, signal_number: signal.Signals) -> int:
     process_id = pid(node)
     if process_id is None:
         raise LocalClusterError(
-            f"node {node.node_id} is not running; `ottla local start {node.node_id} --dir {node.folder}` starts it"
+            f"node {node.node_id} is not running; start it with `ottla local start {node.node_id} --dir {node.folder}`"
         )
     os.kill(process_id, signal_number)
     return process_id

@@ -12,6 +12,7 @@ from ottla.app.serving import AppRunner
 from ottla.client.channels import BROKERS, process_channels
 from ottla.common.clock import RealTimeLoop, real_time
 from ottla.common.durations import Duration, milliseconds
+from ottla.common.wording import counted
 from ottla.dead_letters.open_dead_letters import OpenDeadLetters
 from ottla.errors import OttlaError
 from ottla.lab.loop_thread import LoopThread
@@ -118,8 +119,8 @@ class RunningApps:
         due_ms = await self._run_until(self.cluster.clock.now_ms() + limit_ms, settles=True)
         if due_ms < NEVER_MS:
             raise TimedOutError(
-                f"after {limit_ms / 3_600_000:g} hours of simulated time records are still being retried; "
-                "raise settle(limit=...), or use advance(...)"
+                f"after {counted(round(limit_ms / 3_600_000, 6), 'hour')} of simulated time records are still being "
+                "retried; raise settle(limit=...), or use advance(...)"
             )
 
     async def advance(self, duration: Duration) -> None:

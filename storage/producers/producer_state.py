@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from ottla.common import formats
+from ottla.common.wording import counted
 from ottla.records.batch import NO_SEQUENCE, TRANSACTIONAL_BIT, BatchHeader
 from ottla.records.errors import InvalidRecordError
 from ottla.records.transactions import Marker
@@ -350,8 +351,8 @@ def _check_request(header: BatchHeader, request: RequestEntry | None) -> BatchMe
     batch = _batch_of(request)
     if batch.last_sequence != header.last_offset_delta:
         raise InvalidRecordError(
-            f"the request with this id had {batch.last_sequence + 1} records for this partition before, and now has "
-            f"{header.last_offset_delta + 1}: other records need another request id"
+            f"the request with this id had {counted(batch.last_sequence + 1, 'record')} for this partition before, "
+            f"and now has {header.last_offset_delta + 1}: other records need another request id"
         )
     return batch
 

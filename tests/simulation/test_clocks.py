@@ -311,7 +311,10 @@ class UnevenHosts(ReplicatedTopic):
 
 @pytest.mark.parametrize(
     ("down", "problem"),
-    [((), "the clock of node 1, 4, 5 differs"), ((3,), "no majority of the hosts agrees on the time")],
+    [
+        ((), "the clock differs from the others' on nodes 1, 4 and 5"),
+        ((3,), "no majority of the hosts agrees on the time"),
+    ],
 )
 async def test_a_host_with_most_of_the_nodes_does_not_outvote_the_others(down: tuple[int, ...], problem: str) -> None:
     cluster = UnevenHosts(1, 5, log_retention_check_interval_ms=500)

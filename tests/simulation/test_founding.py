@@ -150,7 +150,7 @@ def test_a_majority_without_folders_waits_for_the_survivor(lost: tuple[int, ...]
         assert _clusters(cluster) == set()
         for node_id in lost:
             waits_for = _broker(cluster.node(node_id)).controller_location.waits_for
-            assert f"waits for node {survivor}" in waits_for
+            assert f"is waiting for node {survivor}" in waits_for
         cluster.node(survivor).start()
         await asyncio.sleep(QUIET_S)
         assert _clusters(cluster) == founded

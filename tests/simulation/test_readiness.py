@@ -43,7 +43,7 @@ async def test_a_node_that_waits_for_others_says_for_whom() -> None:
     cluster.node(1).start()
     await until(lambda: len(cluster.brokers()) == 1, 10, "the broker")
     alone = cluster.brokers()[0].readiness
-    await until(lambda: "waits for nodes 2 and 3" in alone.reason, 20, "the reason")
+    await until(lambda: "is waiting for nodes 2 and 3" in alone.reason, 20, "the reason")
     cluster.start_all()
     alone.opened()
     await until(lambda: not alone.reason, 20, "readiness")

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from ottla.cluster.console.events.cluster_event import ClusterEvent
 from ottla.cluster.console.events.quorum_states import QuorumState
+from ottla.common.wording import counted
 from ottla.kraft.raft.membership import Member
 from ottla.kraft.raft.ready import Role
 
@@ -103,11 +104,13 @@ def _problem(node_id: int, followed: int | None, members: Sequence[QuorumMemberV
     silent = [str(voter.node_id) for voter in voters if voter.role is None]
     reached, needed = len(voters) - len(silent), len(voters) // 2 + 1
     if reached >= needed:
-        return f"Node {node_id} reaches {reached} of {len(voters)} voters, which is enough for an election."
+        return (
+            f"Node {node_id} can reach {reached} of {counted(len(voters), 'voter')}, which is enough for an election."
+        )
     return (
-        f"Node {node_id} reaches {reached} of {len(voters)} voters, but an election needs {needed}. Start node "
-        f"{' or '.join(silent)}, or repair the network. If their disks are lost, `ottla quorum recover` continues "
-        "without them."
+        f"Node {node_id} can reach {reached} of {counted(len(voters), 'voter')}, but an election needs {needed}. "
+        f"Start node {' or '.join(silent)}, or repair the network. If their disks are lost, `ottla quorum recover` "
+        "continues without them."
     )
 
 

@@ -11,7 +11,7 @@ from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.acls import CLUSTER_NAME
 from ottla.kraft.metadata.image import MetadataImage
 
-HIDDEN = "You may not see the details."
+HIDDEN = "You do not have permission to see the details."
 _CONFIG_OWNERS = {r.ResourceType.TOPIC: TOPIC, r.ResourceType.GROUP: GROUP}
 _PARTITION_FIELDS = ("leader", "leader_epoch", "isr", "elr", "replicas", "adding", "removing")
 
@@ -36,7 +36,7 @@ class RecordTexts:
             case r.ClientQuota():
                 return self._describe_quota(record)
             case r.BrokerChange() if record.fenced is None:
-                return f"node {record.node_id} shuts down"
+                return f"node {record.node_id} is shutting down"
             case r.BrokerChange():
                 return f"node {record.node_id} is {'fenced' if record.fenced else 'unfenced'}"
         return _describe_public(record)

@@ -8,7 +8,7 @@ from ottla.cluster.console.site.paths import API, OPENAPI, STATIC
 from ottla.cluster.console.site.static_files import HTML, StaticFiles
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, refusal
 
-STARTING = "The node is starting and checks its logs."
+STARTING = "The node is starting and checking its logs."
 _STARTING_PAGE = (
     '<!doctype html><html lang="en"><meta name="color-scheme" content="light dark"><link rel="icon" href="data:,">'
     f"<title>Ottla</title><main><h1>Ottla</h1><p>{STARTING} This page reloads itself.</p></main></html>"

@@ -10,6 +10,7 @@ from msgspec import Struct
 from ottla.cluster.console.history.messages import NodeVitals
 from ottla.cluster.console.views.group_responses import GroupSummary
 from ottla.common.hosts import Hosts
+from ottla.common.wording import counted
 from ottla.kraft.metadata.degradation import Degradation, Reason
 
 HealthLevel = Literal["ok", "warning", "critical"]
@@ -23,8 +24,8 @@ DAY_MS = 86_400_000
 NAMED_MAX = 3
 _REMEDIES = {
     Reason.NO_FILE_DESCRIPTORS: "Raise its limit (`ulimit -n`), or close connections to it.",
-    Reason.SLOW_DISK: "Check the disk, and what else uses it.",
-    Reason.SLOW_RESPONSES: "Check its host's processors, memory and network.",
+    Reason.SLOW_DISK: "Check the disk, and whether other programs are using it.",
+    Reason.SLOW_RESPONSES: "Check its host's CPU, memory and network.",
 }
 
 
@@ -86,7 +87,7 @@ def health_of(nodes: int, problems: Sequence[Problem]) -> ClusterHealth:
     """
     serious = [problem for problem in problems if problem.level != "notice"]
     if not serious:
-        serving = "The node serves" if nodes == 1 else f"All {nodes} nodes serve"
+        serving = "The node is up" if nodes == 1 else f"All {nodes} nodes are up"
         return ClusterHealth("ok", f"{serving}, and all partitions are in sync.")
     sentence = serious[0].text
     if len(serious) > 1:
@@ -103,16 +104,17 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
     """Yield the problems of the quorum, the brokers, the partitions and the backup."""
     if facts.no_lease:
         advice = (
-            "It does not serve, and its view may be old. Start the stopped voters; `ottla quorum describe` names them."
+            "It is not serving clients, and its view may be stale. Start the stopped voters; `ottla quorum describe` "
+            "lists them."
         )
         yield Problem("critical", "This node cannot reach a controller.", advice, "/quorum")
     for node_id in facts.fenced:
         advice = (
-            "Start it, or read in its log why it is fenced; `ottla cluster check --wait 30s` waits for it. If it is "
-            "lost, start it with an empty data directory: it copies its partitions from their other replicas."
-            f"{_move_advice(node_id, facts.replaceable)}"
+            "Start it, or check its log to see why it is fenced; `ottla cluster check --wait 30s` waits for it. If "
+            "it is lost, start it with an empty data directory: it copies its partitions from their other "
+            f"replicas.{_move_advice(node_id, facts.replaceable)}"
         )
-        yield Problem("warning", f"Node {node_id} does not serve.", advice, "/brokers")
+        yield Problem("warning", f"Node {node_id} is unavailable.", advice, "/brokers")
     for fault in facts.degradations:
         remedy = _REMEDIES.get(fault.reason, "Check the network between the two nodes.")
         advice = f"{remedy} Other nodes take over where they can, until it has recovered."
@@ -122,7 +124,10 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
         advice = "Enlarge the volume, or delete records. `ottla topics list` shows the topics."
         yield Problem("critical", f"The disk of node {node_id} is full.", advice, "/topics")
     for node_id in facts.wrong_clocks:
-        advice = "Set it, for example with `chronyc makestep`. Until then the node deletes nothing because of its age."
+        advice = (
+            "Correct it, for example with `chronyc makestep`. Until then the node does not delete any data based on "
+            "age."
+        )
         yield Problem("warning", f"The clock of node {node_id} differs from the others'.", advice, "/brokers")
     if facts.is_backup_overdue and not facts.no_lease:
         advice = "A restore would lose everything since the last restore point. `ottla backup status` says why."
@@ -137,7 +142,7 @@ def _move_advice(node_id: int, replaceable: Collection[int]) -> str:
 
 def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
     if faults.offline:
-        advice = "They can be neither written nor read. `ottla cluster check` says what they wait for."
+        advice = "Reads and writes fail. `ottla cluster check` shows what is needed to elect a leader."
         yield _of_partitions("critical", faults.offline, ("has no leader", "have no leader"), advice)
     if faults.under_min_isr:
         advice = "Writes with acks=all fail. Start the missing nodes; `ottla cluster describe` shows them."
@@ -145,7 +150,9 @@ def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
         yield _of_partitions("critical", faults.under_min_isr, verbs, advice)
     if faults.under_replicated:
         advice = "Another failure may make them unavailable. `ottla cluster check --wait 30s` waits for the replicas."
-        yield _of_partitions("warning", faults.under_replicated, ("lacks a replica", "lack a replica"), advice)
+        yield _of_partitions(
+            "warning", faults.under_replicated, ("is under-replicated", "are under-replicated"), advice
+        )
     if faults.shared_host:
         advice = "These replicas would fail together. `ottla cluster describe` says how to separate them."
         verbs = ("has several replicas on one host", "have several replicas on one host")
@@ -158,13 +165,13 @@ def _of_partitions(level: ProblemLevel, topics: Mapping[str, int], verbs: tuple[
     more = " and others" if len(names) > NAMED_MAX else ""
     named = f"They belong to {', '.join(names[:NAMED_MAX])}{more}. " if len(names) > 1 else ""
     page = f"/topics/{names[0]}" if len(names) == 1 else "/topics"
-    return Problem(level, f"{_count(count, 'partition')} of {where} {verbs[count != 1]}.", named + advice, page)
+    return Problem(level, f"{counted(count, 'partition')} of {where} {verbs[count != 1]}.", named + advice, page)
 
 
 def silent_node_problem(node_id: int) -> Problem:
     """Return the problem of a node that holds a lease but has not sent its state."""
-    advice = "Its figures are missing. It may be overloaded, run an older release, or have console.enable=false."
-    return Problem("notice", f"Node {node_id} does not answer the console.", advice, "/brokers")
+    advice = "Its metrics are missing. It may be overloaded, run an older release, or have console.enable=false."
+    return Problem("notice", f"Node {node_id} is not responding to the console.", advice, "/brokers")
 
 
 def node_problems(
@@ -173,29 +180,32 @@ def node_problems(
     """Yield the problems that only a node itself knows."""
     node, page = f"Node {node_id}", "/brokers"
     if status.lost_logs:
-        advice = f"Its log names the disk error. Repair the disk, and restart it.{_move_advice(node_id, replaceable)}"
-        yield Problem("critical", f"{node} has lost {_count(status.lost_logs, 'log')}.", advice, page)
+        advice = f"Its log shows the disk error. Repair the disk, and restart it.{_move_advice(node_id, replaceable)}"
+        yield Problem("critical", f"{node} has lost {counted(status.lost_logs, 'log')}.", advice, page)
     if status.damaged_replicas:
-        text = f"{node} has {_count(status.damaged_replicas, 'damaged replica')}."
-        advice = "The node repairs them if another replica has a copy. `ottla cluster check` says whether one has."
+        text = f"{node} has {counted(status.damaged_replicas, 'damaged replica')}."
+        advice = "The node repairs them if another replica has a copy. `ottla cluster check` shows whether one does."
         yield Problem("critical", text, advice, page)
     if status.stray_logs:
-        text = f"{node} has {_count(status.stray_logs, 'stray log')}."
-        advice = "The topics lack these records, which may have been acknowledged. `ottla stray-logs list` shows them."
+        text = f"{node} has {counted(status.stray_logs, 'stray log')}."
+        advice = (
+            "These records are missing from their topics, and may have been acknowledged. `ottla stray-logs list` "
+            "shows them."
+        )
         yield Problem("critical", text, advice, page)
     if status.disk_free_bytes < DISK_FREE_MIN * status.disk_total_bytes:
-        text = f"{node} has {status.disk_free_bytes / status.disk_total_bytes:.0%} of its disk left."
+        text = f"{node} has {status.disk_free_bytes / status.disk_total_bytes:.0%} of its disk space left."
         yield Problem("warning", text, "Enlarge the volume, or shorten the retention of large topics.", "/topics")
     if status.open_files > OPEN_FILES_MAX * status.open_files_max > 0:
         text = f"{node} has opened {status.open_files:,} of at most {status.open_files_max:,} files."
         yield Problem("warning", text, "Raise its limit (`ulimit -n`), and restart it.", page)
     if status.certificates_invalid:
-        advice = "It still uses the previous ones, but would not start again. Its log says what is wrong."
+        advice = "It still uses the previous ones, but would fail to restart. Its log says what is wrong."
         yield Problem("warning", f"The certificate files of node {node_id} are invalid.", advice, page)
     expiry_ms = status.certificate_expiry_ms
     if expiry_ms is not None and expiry_ms < now_ms + CERTIFICATE_DAYS_MIN * DAY_MS:
         days = (expiry_ms - now_ms) // DAY_MS
-        when = "has expired" if days < 0 else f"expires in {_count(days, 'day')}" if days else "expires within a day"
+        when = "has expired" if days < 0 else f"expires in {counted(days, 'day')}" if days else "expires within a day"
         advice = "Renew it. The node loads the new files without a restart."
         yield Problem("critical" if days < 0 else "warning", f"A certificate of node {node_id} {when}.", advice, page)
 
@@ -204,9 +214,9 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
     """Yield the problems of a group. A group without members may have been stopped on purpose."""
     name, argument, in_url = group.group, shlex.quote(group.group.replace("`", "?")), quote(group.group, safe="")
     why, page = f"`ottla groups describe {argument}` says why.", f"/groups/{in_url}"
-    behind = _count(group.lag or 0, "record")
+    behind = counted(group.lag or 0, "record")
     if group.is_outage:
-        text = f"The handlers of group {name} fail for many keys."
+        text = f"The handlers of group {name} are failing for many keys."
         yield Problem(
             "critical", text, f"`ottla retries list {argument}` shows the errors.", f"/retries?group={in_url}"
         )
@@ -220,15 +230,13 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
             page,
         )
     elif group.waits_for_transaction:
-        advice = f"`ottla groups describe {argument}` names it."
-        yield Problem("warning", f"Group {name} waits for an open transaction.", advice, page)
+        advice = f"`ottla groups describe {argument}` shows which one."
+        yield Problem("warning", f"Group {name} is waiting for an open transaction.", advice, page)
     elif group.members and (group.lag_s or 0) > LAG_MAX_S:
-        yield Problem("warning", f"Group {name} is {(group.lag_s or 0) / 60:,.0f} minutes behind.", why, page)
+        yield Problem(
+            "warning", f"Group {name} is {counted(round((group.lag_s or 0) / 60), 'minute')} behind.", why, page
+        )
     if group.dead_letters:
-        text = f"Group {name} has {_count(group.dead_letters, 'dead letter')}."
+        text = f"Group {name} has {counted(group.dead_letters, 'dead letter')}."
         advice = f"Redrive or discard them. `ottla dead-letters list {argument}` shows the errors."
         yield Problem("warning", text, advice, f"/dead-letters?group={in_url}")
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"

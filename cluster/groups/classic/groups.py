@@ -19,6 +19,7 @@ from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadata
 from ottla.cluster.groups.records.group_record import GroupRecord, Key
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
+from ottla.common.wording import counted
 from ottla.wire.consumer_protocol import PROTOCOL_TYPE
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -150,8 +151,8 @@ class ClassicGroups:
         group = self.groups.get(group_id)
         if group is not None and group.members and group.protocol_type != PROTOCOL_TYPE:
             raise NonEmptyGroupError(
-                f"group {group_id} has {len(group.members)} members of the protocol {group.protocol_type!r}; stop them "
-                "first"
+                f"group {group_id} has {counted(len(group.members), 'member')} of the protocol "
+                f"{group.protocol_type!r}; stop them first"
             )
 
     def may_read(self, group_id: str, topic: str) -> bool:

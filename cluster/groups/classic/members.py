@@ -20,6 +20,7 @@ from ottla.cluster.groups.errors import (
 )
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -64,7 +65,7 @@ class ClassicMembers:
         max_size = self._context.settings.max_size
         if not known and len(group.members) >= max_size:
             raise GroupMaxSizeReachedError(
-                f"group {group.group_id} has {len(group.members)} members; group.max.size={max_size}"
+                f"group {group.group_id} has {counted(len(group.members), 'member')}; group.max.size={max_size}"
             )
 
     def _join_new(

@@ -35,6 +35,7 @@ from ottla.cluster.groups.records.consumer import ConsumerKey, ConsumerValue
 from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.settings import ConsumerTimes
 from ottla.cluster.groups.step import GroupStep
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 
 RETRY_MS = 1_000
@@ -169,7 +170,7 @@ class ConsumerGroup:
         count, max_size = len(self.current.members), self._context.settings.consumer_max_size
         if count >= max_size:
             raise GroupMaxSizeReachedError(
-                f"group {self.group_id} has {count} members; group.consumer.max.size={max_size}"
+                f"group {self.group_id} has {counted(count, 'member')}; group.consumer.max.size={max_size}"
             )
 
     def take_over(self, old: ConsumerMember, member_id: str) -> ConsumerMember:

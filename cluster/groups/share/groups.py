@@ -29,6 +29,7 @@ from ottla.cluster.groups.records.share import ShareGroupCurrentMemberAssignment
 from ottla.cluster.groups.settings import MEMBER_ID_PREFIX_MAX, MemberClient
 from ottla.cluster.groups.share.state import NEW_MEMBER, NO_GROUP, ShareGroupState, SharePartitions, changed_records
 from ottla.cluster.groups.step import GroupStep
+from ottla.common.wording import counted
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.share_group_heartbeat import (
     Assignment,
@@ -180,7 +181,7 @@ class ShareGroups:
             raise UnknownMemberIdError(f"group {request.group_id} has no member {request.member_id!r}")
         if member is None and len(state.members) >= (max_size := self._context.settings.share_max_size):
             raise GroupMaxSizeReachedError(
-                f"group {request.group_id} has {len(state.members)} members; group.share.max.size={max_size}"
+                f"group {request.group_id} has {counted(len(state.members), 'member')}; group.share.max.size={max_size}"
             )
         assignment = (member or NEW_MEMBER).assignment
         # The member has the previous epoch if the last response was lost.
@@ -208,7 +209,7 @@ class ShareGroups:
             if count > SUBSCRIPTIONS_MAX:
                 raise GroupMaxSizeReachedError(
                     f"the members of group {request.group_id} would subscribe to {count} topics together, but the "
-                    f"most is {SUBSCRIPTIONS_MAX}: divide the topics among several groups"
+                    f"maximum is {SUBSCRIPTIONS_MAX}: divide the topics among several groups"
                 )
         elif self.groups[request.group_id].checked_topics is self._context.topics:
             return state
@@ -341,7 +342,7 @@ def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
     if (length := max(map(len, (request.rack_id or "", *names)))) > NAME_MAX:
         raise InvalidGroupRequestError(f"a topic or rack has a name of {length} characters; the most is {NAME_MAX}")
     if len(names) > TOPICS_MAX:
-        raise InvalidGroupRequestError(f"a subscription to {len(names)} topics; the most is {TOPICS_MAX}")
+        raise InvalidGroupRequestError(f"a subscription to {len(names)} topics; the maximum is {TOPICS_MAX}")
 
 
 def _assigned(state: ShareGroupState, member_id: str) -> ShareGroupState:

@@ -25,6 +25,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.metadata_view import MetadataView
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage
@@ -106,7 +107,8 @@ class PublishService:
         required = min(self._settings.of(topic, image).min_insync_replicas, len(registration.replicas))
         if len(registration.isr) < required:
             raise PublishNotConfirmedError(
-                f"{topic}-{partition} has {len(registration.isr)} in-sync replicas, min.insync.replicas is {required}"
+                f"{topic}-{partition} has {counted(len(registration.isr), 'in-sync replica')}, but "
+                f"min.insync.replicas is {required}"
             )
 
     def _max_message_bytes(self, topic: str) -> int:

@@ -13,6 +13,7 @@ from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import NAMED_MAX, DescribeDownloads, Restore, StoragePeers, StorageReply
 from ottla.cluster.object_storage.stores import StoreCheck, call_nodes
 from ottla.cluster.peers.rpc import ATTEMPT_S
+from ottla.common.wording import counted
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError
 from ottla.kraft.metadata.replies import Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
@@ -114,7 +115,7 @@ def _candidates(
     newest = {point.cluster_id: point for point in points}
     if len(newest) > 1:
         choices = ", ".join(
-            f"{point.cluster_id} ({point.topics} topics at {_time(point)})" for point in newest.values()
+            f"{point.cluster_id} ({counted(point.topics, 'topic')} at {_time(point)})" for point in newest.values()
         )
         raise InvalidRequestError(f"several clusters have backups in {url}: choose one with --cluster-id: {choices}")
     if not points:

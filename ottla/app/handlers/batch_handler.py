@@ -9,6 +9,7 @@ from ottla.app.handlers.function import Function
 from ottla.app.handlers.handler import decoder
 from ottla.app.handlers.message import Message
 from ottla.app.handlers.outcome import drops, is_shutdown
+from ottla.common.wording import counted
 from ottla.payloads.decoding import Decoder
 from ottla.payloads.schemas import Schemas
 
@@ -66,7 +67,8 @@ class BatchHandler:
         async def inner(passed: Sequence[Message]) -> None:
             if len(passed) != len(messages):
                 raise ValueError(
-                    f"{self.name} has a batch of {len(messages)} messages, and a middleware has passed on {len(passed)}"
+                    f"{self.name} has a batch of {counted(len(messages), 'message')}, and a middleware has passed on "
+                    f"{len(passed)}"
                 )
             undecodable.clear()
             await self._call(passed, undecodable)

@@ -4,6 +4,7 @@ import logging
 from datetime import UTC, datetime
 
 from ottla.app.handlers.message import Message
+from ottla.common.wording import counted
 from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.ports import DueClock
 
@@ -50,7 +51,7 @@ class FailureLog:
             self._lines += 1
             level, then = logging.WARNING, f"the next one follows in {max(0, next_ms - now_ms) / 1000:g} s"
         if others:
-            then += f"; {others} other attempts have failed since the last such line"
+            then += f"; {counted(others, 'other attempt has', 'other attempts have')} failed since the last such line"
         if not log.isEnabledFor(level):
             return
         text = "%s: attempt %d of the record at %d in %s-%d has failed, %s: %s"

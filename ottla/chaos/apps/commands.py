@@ -27,7 +27,9 @@ class IdCommand:
         try:
             result = await self._instances.run_command(command, self._service, TIMEOUT_S)
         except TimeoutError:
-            self.failure = f"{self._name} has not ended after {TIMEOUT_S:g} s; it must end, and the test runs it again"
+            self.failure = (
+                f"{self._name} did not exit within {TIMEOUT_S:g} s; it must exit, because the test runs it repeatedly"
+            )
             return None
         except ChaosError as error:
             self.failure = f"{self._name} has failed: {error}"

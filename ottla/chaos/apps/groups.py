@@ -89,7 +89,11 @@ class GroupSearch:
     def _describe(self, readers: list[str]) -> str:
         if len(readers) > 1:
             return f"the groups {', '.join(readers)} read {self._topic}"
-        return f"only the group {readers[0]} reads {self._topic}" if readers else f"none commits in {self._topic}"
+        return (
+            f"only the group {readers[0]} reads {self._topic}"
+            if readers
+            else f"no group commits offsets in {self._topic}"
+        )
 
     def _warn(self, text: str) -> None:
         self._recorder.record(WarningRaised(self._recorder.now(), text))

@@ -15,9 +15,9 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ERROR_MAX, AppResultSeen
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import RECORDS_MAX, AppResults
-from ottla.chaos.wording import counted
 from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.common.wording import counted
 
 QUERY_EVERY_S = 1.0
 WITHOUT_ID_MAX = 40

@@ -36,10 +36,10 @@ from ottla.chaos.history import AppFinished, AppLogged, WarningRaised
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import SESSION_MARGIN_S, ChaosScenario, FaultMoment
 from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
-from ottla.chaos.wording import counted
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
 from ottla.common.concurrency import run_to_their_ends, wait_for_futures
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode
 from ottla.lab.nodes import Action
 
@@ -208,12 +208,10 @@ class ServiceUnderTest:
                     self._ends[instance] += 1
                     if self._ends[instance] >= EARLY_ENDS_MAX and not self._is_ready:
                         raise ChaosError(
-                            f"{instance} ends by itself before any fault: {await self._last_lines(instance)}"
+                            f"{instance} exited before any fault was injected: {await self._last_lines(instance)}"
                         )
                     if self._ends[instance] == 1:
-                        self._warn(
-                            f"{instance} ended by itself at {self._recorder.now():.0f} s, and was started again."
-                        )
+                        self._warn(f"{instance} exited unexpectedly at {self._recorder.now():.0f} s and was restarted.")
                     await self.instances.perform("start", instance)
 
     async def _obstacle(self) -> str:
@@ -231,7 +229,7 @@ class ServiceUnderTest:
                 f"its results have ids such as {min(ledger.results)!r}, but its inputs such as {min(ledger.inputs)!r}"
             )
         if ledger.results and not ledger.finished:
-            return f"no input has {self._results.per_input} results: correct `per_input`"
+            return f"no input has {counted(self._results.per_input, 'result')}: correct `per_input`"
         what = f"input of partition {min(ledger.partitions_behind(0))}" if ledger.finished else "input"
         hint = "" if ledger.finished or self._app.input else " (for Avro or Protobuf inputs, use an `input` command)"
         return f"no {what} has a result{hint}; {await self._last_lines(self.instances.names[0])}"
@@ -358,7 +356,7 @@ class ServiceUnderTest:
         self, kind: str, instances: Sequence[str], injection: Injection, moment: FaultMoment | None
     ) -> str:
         began, count = self._recorder.now(), len(self.ledger.waiting) + self._input.unanswered
-        evidence = f"{count:,} input{' was' if count == 1 else 's were'} in flight"
+        evidence = f"{counted(count, 'input was', 'inputs were')} in flight"
         silence_s = max(injection.seconds, self._app.session_timeout_seconds + SESSION_MARGIN_S)
         async with self._has_fault:
             # An instance that has ended by itself cannot get a fault.
@@ -392,7 +390,7 @@ class ServiceUnderTest:
             elif moment == "before a commit" and not backlog.is_before_commit(await self._committed()):
                 reason = "all results were committed by then, as is normal with transactions"
             else:
-                return f", {moment}"
+                return f"; the fault was injected {moment}"
         except ClientError as error:
             reason = f"the offsets of {self.group} were not read: {error}"
         self._warn(f"At {self._recorder.now():.0f} s, a kill may have missed the moment {moment}: {reason}.")
@@ -470,7 +468,7 @@ class ServiceUnderTest:
             try:
                 lines, now = await self.instances.log_lines(instance), self._recorder.now()
             except ChaosError as error:
-                self._warn(f"The report lacks log lines: {error}.")
+                self._warn(f"Some log lines are missing from the report: {error}.")
                 continue
             for age_s, text in lines:
                 self._recorder.record(AppLogged(round(min(now, max(0, now - age_s)), 3), instance, text[:LINE_MAX]))

@@ -36,7 +36,8 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
         if _latency_s(slowest) > limit_s:
             text = (
                 f"{slowest.start - fault.start:.1f} s after the start of the {fault}, {slowest.client} waited "
-                f"{slowest.time - slowest.start:.2f} s for partition {slowest.partition}; {normal_s:.3f} s were normal"
+                f"{slowest.time - slowest.start:.2f} s for partition {slowest.partition}; a normal wait was "
+                f"{normal_s:.3f} s"
             )
             host_explains = _latency_s(slowest) - host_delay_s(history, slowest.start, slowest.time) <= limit_s
             yield Anomaly("no-adaptation", slowest.start, text, (fault, slowest), host_explains)

@@ -164,7 +164,8 @@ def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Ite
                     yield Anomaly(name, gap.start, text, _proof(history, gap), host_explains)
         if downtime.availability < limits.availability:
             text = (
-                f"partition {downtime.partition} served {downtime.client} for {downtime.availability:.2%} of the time"
+                f"partition {downtime.partition} was available to {downtime.client} for {downtime.availability:.2%} "
+                "of the time"
             )
             text += f", less than {limits.availability:.2%}"
             down = [gap for gap in downtime.gaps if gap.seconds >= DOWNTIME_MIN_S and gap.end <= history.outage_at]

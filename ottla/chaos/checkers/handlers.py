@@ -26,7 +26,7 @@ def check_handlers(history: History) -> Iterator[Anomaly]:
             if sent.number in first_successes:
                 latest[sent.key] = first_successes[sent.number]
             else:
-                text = f"record {sent.number} of {sent.key} was neither handled nor given up"
+                text = f"record {sent.number} of {sent.key} was neither handled nor moved to the dead letters"
                 if first is None:
                     yield Anomaly("unhandled", sent.time, f"{text}: no handler got it", (sent,))
                 else:

@@ -11,7 +11,7 @@ from ottla.chaos.checkers.downtime import AFTERMATH_S, Gap, Wait, find_gaps
 from ottla.chaos.checkers.host import host_delay_s, host_delayed_wait
 from ottla.chaos.checkers.ledger import Ledger
 from ottla.chaos.history import AppFinished, AppRecordSent, AppResultSeen, FaultInjected, History, HistoryEvent
-from ottla.chaos.wording import counted, listed
+from ottla.common.wording import counted, listed
 
 CAUSES = {
     "unhandled": (
@@ -29,7 +29,7 @@ CAUSES = {
         "The service's producer retries without idempotence.",
     ),
     "app-stalled": (
-        "The consumer has ended after an error, while its process keeps running.",
+        "The consumer has stopped after an error, while its process keeps running.",
         "A call without a timeout waits for a connection that the fault has broken.",
         "The service retries one record forever, or needs longer than `recovery_seconds`.",
     ),
@@ -318,7 +318,7 @@ def _what_happened(fault: FaultInjected) -> str:
 def _when(fault: FaultInjected | None, inputs: Sequence[AppRecordSent]) -> str:
     """Return when inputs were sent, such as "just before `billing` was killed at 21.4 s"."""
     if fault is None:
-        return f"from {min(sent.start for sent in inputs):.1f} s on, unrelated to a fault"
+        return f"from {min(sent.start for sent in inputs):.1f} s onwards, unrelated to any fault"
     before = [fault.start - sent.start for sent in inputs if sent.start <= fault.start]
     if len(before) == len(inputs):
         return f"{'just ' * (max(before) <= AFTERMATH_S)}before {_what_happened(fault)}"

@@ -8,7 +8,7 @@ from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.downtime import DOWNTIME_MIN_S, ClientDowntime
 from ottla.chaos.checkers.host import host_delay_s
 from ottla.chaos.history import ControllerObserved, History, PartitionObserved, SendOp
-from ottla.chaos.wording import counted
+from ottla.common.wording import counted
 
 
 def undisturbed_rates(history: History, downtimes: Sequence[ClientDowntime]) -> dict[int, int]:

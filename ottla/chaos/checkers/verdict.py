@@ -42,7 +42,7 @@ from ottla.chaos.history import (
     WarningRaised,
 )
 from ottla.chaos.scenario import APP_ROLE, AppWorkload, FaultRule
-from ottla.chaos.wording import counted, listed
+from ottla.common.wording import counted, listed
 
 EXIT_CODES = {"pass": 0, "fail": 1, "inconclusive": 3}
 INJECTED_SHARE_MIN = 1 / 3
@@ -193,7 +193,7 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
     if not downtime:
         yield "No record was sent."
     for idle in [client for client in downtime if not client.records][:EXAMPLES_MAX]:
-        yield f"Partition {idle.partition} never served {idle.client}."
+        yield f"Partition {idle.partition} was never available to {idle.client}."
     last = {(op.client, op.partition): op for op in sorted(history.of_type(SendOp), key=lambda op: op.start)}
     for failed in [send for send in last.values() if send.error][:EXAMPLES_MAX]:
         yield f"The last send of {failed.client} to partition {failed.partition} failed: {failed.error}."

@@ -115,7 +115,9 @@ class WorkloadClients:
 
         await wait_while(unserved, timeout_s, self._recorder)
         if names := unserved():
-            raise ChaosError(f"{', '.join(names)} did not work within {timeout_s:g} s, before any fault")
+            raise ChaosError(
+                f"{', '.join(names)} made no progress within {timeout_s:g} s, before any fault was injected"
+            )
 
     def _start_consumer(
         self, tasks: asyncio.TaskGroup, name: str, kind: str, group: str, rejoin_s: float | None

@@ -8,9 +8,9 @@ from typing import TypeVar
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
-from ottla.chaos.wording import counted
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode
 
 T = TypeVar("T")
@@ -119,7 +119,7 @@ class RemoveVoter(FaultKind):
         if any(node in host[1:] for host in injection.observer.hosts):
             await injection.perform("stop")
             await injection.perform("start")
-            return f"node {node} does not vote, so it was only restarted"
+            return f"node {node} is not a voter, so it was only restarted"
         admin = Admin(injection.target.grpc)
         try:
             await _retry_request(injection, lambda: admin.remove_voter(node), ErrorCode.VOTER_NOT_FOUND)

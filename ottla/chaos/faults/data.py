@@ -8,7 +8,7 @@ from fnmatch import fnmatch
 from typing import Literal
 
 from ottla.chaos.faults.injection import FaultKind, Injection
-from ottla.chaos.wording import counted
+from ottla.common.wording import counted
 from ottla.storage.batch_scan import SECTOR_BYTES
 
 REPAIR_S = 15.0

@@ -3,6 +3,7 @@
 from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
+from ottla.common.wording import counted
 
 
 class NewAddress(FaultKind):
@@ -50,7 +51,11 @@ class LoseMajority(FaultKind):
             await injection.observer.wait_until_healthy(injection.recovery_s)
         finally:
             owned.damaged.difference_update(lost)
-        return f"{files} files were deleted, and the cluster was recovered from node {survivor}" if files else ""
+        return (
+            f"{counted(files, 'file was', 'files were')} deleted, and the cluster was recovered from node {survivor}"
+            if files
+            else ""
+        )
 
 
 async def _member_addresses(injection: Injection) -> dict[int, str]:

@@ -166,7 +166,10 @@ class Nemesis:
         suitable = [node for node in self._target.ids if KINDS[fault.kind].can_affect(self._target, node, files)]
         if nodes and suitable and set(nodes).isdisjoint(suitable):
             other = rng.choice(suitable)
-            text = f"The fault {fault.kind} could not affect node {nodes[0]} ({fault.role}), so node {other} got it."
+            text = (
+                f"The fault {fault.kind} could not affect node {nodes[0]} ({fault.role}), so it was applied to node "
+                f"{other} instead."
+            )
             self._recorder.record(WarningRaised(self._recorder.now(), text))
             fault, nodes = fault._replace(role="any"), (other,)
         if KINDS[fault.kind].occupies_nodes:

@@ -45,7 +45,7 @@ async def _wait_for_leaders(started: Injection, old_epochs: dict[int, int]) -> s
     deadline = now() + started.recovery_s
     while not started.interrupted.is_set() and not all(map(started.target.has_joined, nodes)):
         if now() > deadline:
-            return f"the other nodes did not serve within {started.recovery_s:g} s"
+            return f"the other nodes were not ready within {started.recovery_s:g} s"
         await started.hold(POLL_S)
     deadline = now() + ELECTION_S
     while not started.interrupted.is_set():
@@ -58,6 +58,6 @@ async def _wait_for_leaders(started: Injection, old_epochs: dict[int, int]) -> s
         if not waiting:
             break
         if now() > deadline:
-            return f"partition {waiting[0]} had no leader {ELECTION_S:g} s after the other nodes served again"
+            return f"partition {waiting[0]} had no leader {ELECTION_S:g} s after the other nodes were back"
         await started.hold(POLL_S)
     return ""

@@ -44,7 +44,8 @@ class ProcessFault(FaultKind):
                 await injection.perform(end)
             except ChaosError as error:
                 raise ChaosError(f"a node may still be down, so {end} it by hand: {error}") from error
-        return "" if any(responses) else "confirmed unreachable"
+        subject = "the node" if len(injection.nodes) == 1 else "the nodes"
+        return "" if any(responses) else f"{subject} stopped responding"
 
 
 class RollingRestart(ProcessFault):
@@ -59,7 +60,7 @@ class RollingRestart(ProcessFault):
                 return ""
             if not await super().apply_fault(replace(injection, nodes=(node,))):
                 return ""
-        return "each node in turn was confirmed unreachable"
+        return "each node in turn stopped responding"
 
 
 class CpuPressure(FaultKind):

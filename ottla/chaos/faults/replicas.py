@@ -14,10 +14,10 @@ from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
-from ottla.chaos.wording import counted
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.kraft.store import FOLDER
 from ottla.lab.nodes import Action

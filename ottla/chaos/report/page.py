@@ -28,6 +28,7 @@ from ottla.chaos.report.markup import add_element, typeset
 from ottla.chaos.report.service import add_ids_and_log, add_possible_causes
 from ottla.chaos.report.timeline import TimelineDrawing
 from ottla.chaos.scenario_files import scenario_text
+from ottla.common.wording import counted
 
 BAR_WIDTH = 90
 PHASES_WIDTH = 400
@@ -132,7 +133,7 @@ class ReportPage:
             add_element(header, "p", f"⚠ {warning}")
 
     def _add_timeline(self) -> None:
-        self._add_heading("Timeline", "Point at a bar to see its times.")
+        self._add_heading("Timeline", "Hover over a bar to see its times.")
         add_legend(self._section, has_anomalies=bool(self._verdict.anomalies))
         TimelineDrawing(self._section, self._history, self._verdict).draw_timeline()
 
@@ -158,7 +159,7 @@ class ReportPage:
                 add_ids_and_log(details, self._history, anomaly)
             if anomaly.proof:
                 add_element(
-                    _add_details(details, "The proof in the history"), "pre", encode_events(anomaly.proof).decode()
+                    _add_details(details, "Evidence from the history"), "pre", encode_events(anomaly.proof).decode()
                 )
 
     def _anchor(self, fault: FaultInjected) -> _Anchor:
@@ -181,7 +182,7 @@ class ReportPage:
             names = dict.fromkeys(anomaly.name for anomaly in self._verdict.anomalies if anomaly.fault == fault)
             longest, lasted = _seconds(max(during)) if during else "none", _seconds(fault.time - fault.start)
             rows.append((self._anchor(fault), ", ".join(names), longest, lasted, fault.evidence or "NONE"))
-        note = "A wait is a time in which the service had inputs from a partition to process, but produced no result."
+        note = "A wait is a period in which the service had inputs from a partition to process, but produced no result."
         self._add_table("Faults", note, ("fault", "anomalies", "longest wait", "lasted", "observed effect"), rows)
 
     def _add_faults(self) -> None:
@@ -232,7 +233,10 @@ class ReportPage:
             results[transaction.client, transaction.ending][transaction.status] += 1
         if results:
             rows = [(*key, counts["ok"], counts["fail"], counts["info"]) for key, counts in sorted(results.items())]
-            note = "These are the results that the clients saw. The checkers learn unknown results from the readers."
+            note = (
+                "These are the results that the clients saw. Where a result is unknown, the checks infer it from "
+                "what the readers received."
+            )
             columns = "client", "planned ending", "committed", "aborted", "unknown"
             self._add_table("Transactions", note, columns, rows)
 
@@ -250,9 +254,9 @@ class ReportPage:
         finder = FailoverFinder(self._history, self._verdict)
         failovers = finder.failovers()
         note = (
-            "Times count from the return of the fault's command. The test polls for leaders every 50 ms and for the "
-            "controller every 200 ms, so clients may see a change first. Each protocol has its longest gap in acks, "
-            "which may begin with a send shortly before the fault."
+            "Times are measured from when the command that injected the fault returned. The test polls for leaders "
+            "every 50 ms and for the controller every 200 ms, so clients may see a change first. The longest gap in "
+            "acks is shown for each protocol, and may begin with a send shortly before the fault."
         )
         self._add_heading("Failovers", note if failovers else "No fault changed the controller or a leader.")
         opened = {
@@ -319,7 +323,11 @@ class ReportPage:
             _add_rows(self._section, columns, rows[:failed])
         _add_rows(_add_details(self._section, f"Held: {len(rows) - failed}"), columns, rows[failed:])
         unused = [(name, CHECKS[name]) for name, count in checks if count is None]
-        _add_rows(_add_details(self._section, f"Not exercised: {len(unused)}"), ("anomaly", "guarantee"), unused)
+        _add_rows(
+            _add_details(self._section, f"{counted(len(unused), 'check')} did not apply to this test"),
+            ("anomaly", "guarantee"),
+            unused,
+        )
 
     def _add_setup(self) -> None:
         run, facts = self._history.run, dict(self._history.run.environment)
@@ -328,7 +336,7 @@ class ReportPage:
         for topic in self._history.of_type(TopicDescribed):
             settings = (f"{key}={value}" for key, value in topic.config.items())
             facts[f"topic {topic.topic}"] = ", ".join((f"replicas={topic.replicas}", *settings))
-        note = "A seed repeats the plan of faults. Only the simulator also repeats the timing."
+        note = "The same seed gives the same sequence of faults. Only the simulator also reproduces the timing."
         self._add_table("Setup", note, (), facts.items())
         add_element(_add_details(self._section, "The scenario"), "pre", scenario_text(run.scenario))
 

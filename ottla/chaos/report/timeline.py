@@ -12,7 +12,7 @@ from ottla.chaos.history import AppRecordSent, AppResultSeen, History, HostObser
 from ottla.chaos.report.lanes import LaneBar, controller_bars, leader_bars, replica_bars, state_bars, wait_bars
 from ottla.chaos.report.legend import PATTERNS
 from ottla.chaos.report.markup import add_element
-from ottla.chaos.wording import counted
+from ottla.common.wording import counted
 
 WIDTH_MIN, WIDTH_MAX, WIDTH_PER_FAULT = 930, 60_000, 70
 LABELS_WIDTH, NOTE_WIDTH = 210, 190
@@ -158,7 +158,7 @@ class TimelineDrawing:
     def _draw_stalls(self) -> None:
         if samples := self._history.of_type(HostObserved):
             stalls = [(sample.time, 1000 * sample.stall) for sample in samples]
-            self._draw_chart("stalls of the host, ms", stalls, is_logarithmic=True)
+            self._draw_chart("host stalls, ms", stalls, is_logarithmic=True)
 
     def _draw_chart(self, title: str, points: Sequence[tuple[float, float]], *, is_logarithmic: bool) -> None:
         self._y += 8

@@ -23,11 +23,11 @@ from ottla.chaos.storage.workload import StorageClients
 from ottla.chaos.storage.written_topics import Content, read_partition
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.topics import TransactionTopics
-from ottla.chaos.wording import counted
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.common.clock import wall_ms
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.lab.object_store import end_frequent_listings
 from ottla.v1 import admin_pb2 as pb

@@ -176,7 +176,7 @@ class ComposeTarget(RunningTarget):
         while True:
             for node, state in (await self._inspect_nodes()).items():
                 if state["RestartCount"] > counts.setdefault(node, state["RestartCount"]):
-                    text = f"node {node} ended by itself: see `docker compose logs {self._services[node]}`"
+                    text = f"node {node} exited unexpectedly: see `docker compose logs {self._services[node]}`"
                     recorder.record(ViolationObserved(recorder.now(), "crash", text))
                 counts[node] = state["RestartCount"]
             await asyncio.sleep(WATCH_EVERY_S)

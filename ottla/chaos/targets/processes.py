@@ -28,6 +28,7 @@ from ottla.chaos.targets.ports import ACTIONS, TargetAdmin, TargetType
 from ottla.client.kafka.client import KafkaSockets
 from ottla.common.child_process import ChildProcess
 from ottla.common.concurrency import run_uncancelled
+from ottla.common.wording import counted
 from ottla.lab.nodes import Action
 from ottla.local.cluster import STOP_TIMEOUT_S
 from ottla.local.layout import LocalNode, write_configs
@@ -56,7 +57,7 @@ class ProcessTarget:
         if sys.platform != "linux":
             self.actions -= {"reclaim"}
         self._disks: dict[int, LossyFileSystem] = {}
-        self.description = f"{scenario.nodes} Ottla processes"
+        self.description = counted(scenario.nodes, "Ottla process", "Ottla processes")
         self.ids = tuple(range(1, scenario.nodes + 1))
         self.grpc = self.kafka = ""
         self._admin = KafkaTargetAdmin()

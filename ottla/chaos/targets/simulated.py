@@ -27,6 +27,7 @@ from ottla.cluster.services.transactions.markers import WRITE_MARKERS
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.common.node_log import get_logger
+from ottla.common.wording import counted
 from ottla.errors import OttlaError, first_error
 from ottla.kraft.metadata.config_definitions import TOPIC_KEYS
 from ottla.kraft.metadata.effective_config import config_layers
@@ -104,7 +105,7 @@ class SimulatedTarget:
         CHANNELS.set(channels)
         SEEDS.set(self.cluster.stream("clients"))
         self.sockets: KafkaSockets | None = channels
-        self.description = f"{scenario.nodes} simulated Ottla nodes"
+        self.description = counted(scenario.nodes, "simulated Ottla node")
         self.ids = tuple(self.cluster.ids)
         self.grpc = ",".join(map(self.cluster.address, self.ids))
         self.kafka = ",".join(node.kafka.address for node in self.cluster.nodes)

@@ -11,6 +11,7 @@ from ottla.cli.records import milliseconds
 from ottla.cli.terminal import as_line, echo
 from ottla.cli.topic_sizes import human
 from ottla.common.clock import real_time
+from ottla.common.wording import counted
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -20,7 +21,7 @@ T = TypeVar("T")
 
 app = typer.Typer(
     no_args_is_help=True,
-    help="Show, create and verify restore points. A cluster with the setting remote.storage.url writes them by itself.",
+    help="Show, create and verify restore points. The cluster writes them automatically if remote.storage.url is set.",
 )
 
 Source = Annotated[
@@ -42,7 +43,7 @@ At = Annotated[
     ),
 ]
 ClusterId = Annotated[
-    str, typer.Option(metavar="ID", help="The cluster that has written the backup, if several use the store.")
+    str, typer.Option(metavar="ID", help="The cluster that wrote the backup, if several clusters share the store.")
 ]
 
 
@@ -56,11 +57,11 @@ async def with_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) ->
 
 @app.command(name="status")
 def show_status(
-    wait: Annotated[bool, typer.Option("--wait", help="First wait for the end of a restore.")] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait for a running restore to finish first.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Show the last restore point, what is left of a restore, and what fails.
+    """Show the last restore point, the progress of a running restore, and any problems.
 
     Exit code 0 only if the newest restore point is recent and complete, all its objects were read back after their
     upload and were not missing in a recent listing of the store, and no node reports a problem.
@@ -71,7 +72,7 @@ def show_status(
     common.report(json, output.status_json(status), *_status_lines(status))
     problems = list(status.problems)
     if status.stale:
-        problems.append("the controller does not respond, so this may be outdated")
+        problems.append("the controller is not responding, so this status may be stale")
     if status.overdue:
         problems.append("a restore point is overdue")
     if status.enabled and status.depends_on_source:
@@ -90,7 +91,7 @@ def _status_lines(status: pb.DescribeBackupResponse) -> Iterator[str]:
         yield f"Last listing of the store: {f'{age_s:.0f} s ago' if status.listed_ms else 'none yet'}"
         yield f"Uploaded records: {human(status.remote_bytes)}"
     if status.downloading_partitions:
-        yield f"Restored partitions that do not serve yet: {status.downloading_partitions}"
+        yield f"Restored partitions that are not available yet: {status.downloading_partitions}"
         yield f"Left to download: {human(status.download_bytes)}"
     if status.depends_on_source:
         yield output.dependence_text(status)
@@ -136,7 +137,11 @@ def list_(
         ]
         common.print_lines(["TIME", "CLUSTER", "TOPICS", "PARTITIONS", "SIZE", "STATE"], rows)
     if reply.omitted:
-        echo(f"ottla: {reply.omitted} older restore points are not shown: use --at", err=True)
+        echo(
+            f"ottla: {counted(reply.omitted, 'older restore point is', 'older restore points are')} not shown: use "
+            "--at",
+            err=True,
+        )
 
 
 @app.command()
@@ -151,20 +156,20 @@ def create(
         point = common.run(with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
     common.report(json, output.point_json(point), f"created {output.point_text(point)}")
     if point.incomplete_partitions or point.damaged:
-        _fail_for(["`ottla backup status` names what it lacks"])
+        _fail_for(["`ottla backup status` shows what is missing"])
 
 
 @app.command()
 def accept_loss(
-    topic: Annotated[str, typer.Option(metavar="NAME", help="Only the losses of this topic.")] = "",
+    topic: Annotated[str, typer.Option(metavar="NAME", help="Only consider the losses of this topic.")] = "",
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Show the records that are lost in the object store and on no disk, and give them up after a confirmation.
+    """Show records that are missing from both the object store and the disks, and accept their loss if you confirm.
 
     Consumers, restores and copies then skip their offsets. Check first that the store is mounted and complete: a loss
-    ends by itself when its objects are back, but not after it was accepted.
+    clears automatically when the missing objects reappear, but accepting it cannot be undone.
     """
     status = common.ask(with_admin(bootstrap, lambda admin: admin.backup_status()))
     if status.loss_count and not status.losses:
@@ -184,12 +189,12 @@ def accept_loss(
             await admin.accept_remote_loss(loss)
 
     common.run(with_admin(bootstrap, work))
-    accepted = f"accepted {len(losses)} loss{'es' * (len(losses) != 1)}"
+    accepted = f"accepted {counted(len(losses), 'loss', 'losses')}"
     common.report(
         json, [output.loss_json(loss) for loss in losses], accepted if losses else "there is no loss to accept"
     )
     if more := status.loss_count - len(status.losses):
-        _fail_for([f"{more} more losses were not shown: run this again"])
+        _fail_for([f"{counted(more, 'more loss was', 'more losses were')} not shown: run this again"])
 
 
 @app.command()
@@ -200,7 +205,7 @@ def verify(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Let a node read all records of the newest restore point back, and compare their checksums.
+    """Have a node read back all records of the newest restore point and verify their checksums.
 
     Exit code 1 if an object is missing or damaged.
     """

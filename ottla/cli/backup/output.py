@@ -10,6 +10,7 @@ from ottla.cli import common
 from ottla.cli.terminal import as_line, echo
 from ottla.cli.topic_sizes import human
 from ottla.client.errors import NoBrokerError
+from ottla.common.wording import counted
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -33,8 +34,8 @@ def point_text(point: pb.RestorePoint) -> str:
     """Describe a restore point within a sentence."""
     kind = f"{point_state(point)} restore point".removeprefix("complete ")
     return (
-        f"{kind} {exact_time(point.time_ms)} ({point.topics} topic{'s' * (point.topics != 1)}, "
-        f"{point.partitions} partition{'s' * (point.partitions != 1)}, {human(point.size_bytes)})"
+        f"{kind} {exact_time(point.time_ms)} ({counted(point.topics, 'topic')}, "
+        f"{counted(point.partitions, 'partition')}, {human(point.size_bytes)})"
     )
 
 

@@ -22,12 +22,16 @@ Partial = Annotated[
     bool | None,
     typer.Option(
         "--partial/--complete",
-        help="If the newest restore point is partial: take it, or the newest complete one.",
+        help="If the newest restore point is partial, whether to use it or the newest complete one.",
         show_default=False,
     ),
 ]
 KeepInStore = Annotated[
-    bool, typer.Option("--keep-in-store", help="Serve without a download. The object store then has the only copy.")
+    bool,
+    typer.Option(
+        "--keep-in-store",
+        help="Serve records from the object store without downloading them. The store then has the only copy.",
+    ),
 ]
 
 
@@ -38,20 +42,20 @@ def restore(
     topic: Annotated[
         str | None, typer.Option(metavar="NAME", help="Only this topic, from the newest restore point that has it.")
     ] = None,
-    new_name: Annotated[str, typer.Option("--as", metavar="NAME", help="Another name for the restored topic.")] = "",
-    topic_id: Annotated[str, typer.Option(metavar="ID", help="Chooses one of several topics that had that name.")] = "",
+    new_name: Annotated[str, typer.Option("--as", metavar="NAME", help="Restore the topic under this name.")] = "",
+    topic_id: Annotated[str, typer.Option(metavar="ID", help="Which topic to restore, if several had that name.")] = "",
     partial: Partial = None,
     keep_in_store: KeepInStore = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Check and describe the restore, but change nothing.")
     ] = False,
-    no_wait: Annotated[bool, typer.Option("--no-wait", help="Return when the topics exist.")] = False,
+    no_wait: Annotated[bool, typer.Option("--no-wait", help="Return as soon as the topics exist.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Fill an empty cluster from a backup, or bring one topic back into a running cluster.
+    """Restore a backup into an empty cluster, or restore one topic into a running cluster.
 
-    Records keep their offsets, and the source is only read. A partition that is not tiered serves when it is
+    Records keep their offsets, and the source is only read. A partition that is not tiered becomes available once it is
     downloaded. The command waits until the cluster no longer depends on the source. After an interruption,
     run it again.
 
@@ -92,7 +96,7 @@ def restore(
             for note in notes:
                 echo(as_line(f"- {note}"))
         if dry_run or no_wait:
-            common.report(json, facts, "Nothing was changed." if dry_run else f"The restore runs: {PROGRESS_HINT}.")
+            common.report(json, facts, "Nothing was changed." if dry_run else f"Still restoring: {PROGRESS_HINT}.")
             return
         status = await output.follow_restore(admin, json=json)
         is_own_backup = point.cluster_id == (await admin.describe_cluster()).cluster_id
@@ -129,4 +133,4 @@ def _consequences(time: str, *, is_topic: bool) -> Iterator[str]:
         yield "Group offsets are not restored with one topic. Set them, then restart its producers and consumers."
     else:
         yield "Groups continue at their offsets of that time, so they may process records again."
-        yield "Restart all producers, consumers and handlers. Transactional ids are not restored: they register anew."
+        yield "Restart all producers, consumers and handlers. Transactional ids are not restored: they register again."

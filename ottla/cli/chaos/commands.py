@@ -32,21 +32,26 @@ simulator  virtual time: `ottla simulate`"""
 
 app = typer.Typer(
     no_args_is_help=True,
-    help="Inject faults into a cluster while clients work, and judge the result. Try `ottla chaos run failover`.",
+    help="Inject faults into a cluster under load, and check that its guarantees hold. Try `ottla chaos run failover`.",
     epilog=EPILOG,
 )
 
 ScenarioName = Annotated[str, typer.Argument(help="A TOML file, or a name from `ottla chaos scenarios`.")]
-Minutes = Annotated[float | None, typer.Option(help="How long faults are injected. Default: as the scenario says.")]
-Seed = Annotated[int | None, typer.Option(help="Chooses the faults. Default: the scenario's, or a random one.")]
-NodeCount = Annotated[int | None, typer.Option(help="The size of a new cluster. Default: as the scenario says.")]
+Minutes = Annotated[float | None, typer.Option(help="How long to inject faults. Default: the scenario's value.")]
+Seed = Annotated[
+    int | None, typer.Option(help="The seed that determines the faults. Default: the scenario's, or a random one.")
+]
+NodeCount = Annotated[
+    int | None, typer.Option(help="The number of nodes in a new cluster. Default: the scenario's value.")
+]
 MaxDowntime = Annotated[
     float | None,
     typer.Option(
         parser=common.duration_s,
         metavar="DURATION",
-        help="The test fails if a client waits longer, such as 5s. Default: as the scenario says. For `failover`, that "
-        "is 10s for producers and 30s for consumers with Ottla, and 60s and 180s with other brokers.",
+        help="Fail if a client has to wait longer than this, for example 5s. Default: the scenario's value. For "
+        "`failover`, that is 10s for producers and 30s for consumers with Ottla, and 60s and 180s with other "
+        "brokers.",
     ),
 ]
 OUT_HELP = "The directory for report.html, verdict.json and junit.xml."
@@ -92,12 +97,15 @@ def run(
     seed: Seed = None,
     nodes: NodeCount = None,
     max_downtime: MaxDowntime = None,
-    out: Annotated[Path, typer.Option(help=f"{OUT_HELP} It also gets history.jsonl.")] = Path("chaos-report"),
+    out: Annotated[Path, typer.Option(help=f"{OUT_HELP} history.jsonl is written there too.")] = Path("chaos-report"),
     folder: Annotated[
         Path | None, typer.Option("--dir", help="The directory of an `ottla local` cluster.", rich_help_panel=RUNNING)
     ] = None,
     compose: Annotated[
-        str, typer.Option(help="The command for the compose project: 'docker compose'.", rich_help_panel=RUNNING)
+        str,
+        typer.Option(
+            help="The command that manages the compose project, such as 'docker compose'.", rich_help_panel=RUNNING
+        ),
     ] = "",
     bootstrap: Annotated[
         str, typer.Option(help="Kafka addresses of any cluster, such as Apache Kafka.", rich_help_panel=RUNNING)
@@ -112,7 +120,7 @@ def run(
         ),
     ] = None,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Do not ask before faults of a running cluster or a service.")
+        bool, typer.Option("--yes", help="Do not ask before injecting faults into a running cluster or a service.")
     ] = False,
     json: common.Json = False,
 ) -> None:
@@ -141,11 +149,13 @@ def run(
 
 @app.command(epilog=EPILOG)
 def check(
-    history: Annotated[Path, typer.Argument(help="A history.jsonl of `ottla chaos run`, or of your own clients.")],
+    history: Annotated[
+        Path, typer.Argument(help="A history.jsonl written by `ottla chaos run` or by your own clients.")
+    ],
     out: Annotated[Path | None, typer.Option(help=OUT_HELP)] = None,
     json: common.Json = False,
 ) -> None:
-    """Judge a recorded history. docs/reference/chaos.md describes its format."""
+    """Check a recorded history for anomalies. docs/reference/chaos.md describes its format."""
     from ottla.chaos.history import decode_history
     from ottla.cli.chaos.output import judge_and_report
 
@@ -157,7 +167,7 @@ def check(
 
 @app.command()
 def scenarios(
-    name: Annotated[str, typer.Argument(help="Print this scenario as TOML, to start your own from it.")] = "",
+    name: Annotated[str, typer.Argument(help="Print this scenario as TOML, as a starting point for your own.")] = "",
     json: common.Json = False,
 ) -> None:
     """List the built-in scenarios and where each can run, or print one."""
@@ -183,17 +193,17 @@ def simulate(
     scenario: ScenarioName = "random",
     seed: Seed = None,
     seeds: Annotated[int, typer.Option(min=1, max=100_000, help="How many seeds to run, from --seed upwards.")] = 1,
-    jobs: Annotated[int, typer.Option(min=1, max=512, help="Processes that run seeds.")] = os.cpu_count() or 1,
+    jobs: Annotated[int, typer.Option(min=1, max=512, help="How many seeds to run in parallel.")] = os.cpu_count() or 1,
     minutes: Minutes = None,
     nodes: NodeCount = None,
     out: Annotated[Path | None, typer.Option(help=f"{OUT_HELP} They show the first seed that fails.")] = None,
     state: Annotated[
-        Path | None, typer.Option(help="A file for finished seeds. An interrupted run continues from it.")
+        Path | None, typer.Option(help="A file that records finished seeds, so that an interrupted run can resume.")
     ] = None,
     shrink: Annotated[bool, typer.Option(help="Reduce a failing seed to the faults that matter.")] = True,
     json: common.Json = False,
 ) -> None:
-    """Run real brokers and clients in virtual time under faults, and judge the result. A seed replays exactly.
+    """Run a chaos test on real broker and client code in virtual time. The same seed always gives the same run.
 
     Exit codes: 0 pass; 1 fail; 2 wrong usage; 3 inconclusive; 130 interrupted.
     """

@@ -21,11 +21,11 @@ from ottla.chaos.report.files import HISTORY, clear_reports
 from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario import APP_ROLE, AppWorkload, ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget, ServiceInstances
-from ottla.chaos.wording import counted
 from ottla.cli.chaos.live import show_progress
 from ottla.cli.chaos.output import judge_and_report
 from ottla.cli.terminal import echo
 from ottla.common.concurrency import run_until_first_ends
+from ottla.common.wording import counted
 
 INTERRUPTED = 130
 

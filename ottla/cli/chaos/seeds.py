@@ -26,9 +26,9 @@ from ottla.chaos.report.files import HISTORY, PAGE, write_reports
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
-from ottla.chaos.wording import counted
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.common.wording import counted
 
 LISTED_MAX = 20
 COLLECT_AFTER_OBJECTS = 10_000
@@ -59,7 +59,7 @@ def run_seeds(scenario: ChaosScenario, count: int, jobs: int, state: Path | None
     first, results = scenario.seed or 0, finished_seeds(scenario, state)
     missing = [replace(scenario, seed=seed) for seed in range(first, first + count) if seed not in results]
     if len(missing) < count:
-        echo(f"{count - len(missing):,} finished seeds were read from {state}", err=True)
+        echo(f"{counted(count - len(missing), 'finished seed was', 'finished seeds were')} read from {state}", err=True)
     key = _key(scenario) if state is not None else ""
     with common.progress_bar(f"seeds {first} to {first + count - 1}", len(missing)) as advance:
         for result in _run_all(missing, min(jobs, len(missing))):

@@ -13,6 +13,7 @@ from ottla.client.cluster_view import addresses_and_config
 from ottla.client.security.client_config import ClientConfig
 from ottla.cluster.console.routes import PREFIX
 from ottla.common.http_connection import http_connection
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 
 RESPONSE_BYTES_MAX = 64 << 20
@@ -66,7 +67,9 @@ class ConsoleApiClient:
                     raise ConsoleRefusalError(f"{url}: {_reason(status, body)}")
                 failures.append(f"{url}: {_reason(status, body)}")
             self._urls.append(self._urls.pop(0))
-        raise ConsoleUnreachableError(f"no node answers ({'; '.join(failures)}); --url selects other HTTP addresses")
+        raise ConsoleUnreachableError(
+            f"no node responds ({'; '.join(failures)}); use --url to try other HTTP addresses"
+        )
 
     def _get(self, url: str, path: str, timeout_s: float) -> tuple[int, bytes]:
         parts, headers = urlsplit(url), {}
@@ -106,7 +109,7 @@ async def _http_addresses(bootstrap: str) -> list[str]:
     ]
     if not addresses:
         raise ConsoleUnreachableError(
-            f"the metadata lists {len(brokers)} nodes and no HTTP listener: name a console with --url, or add "
-            "HTTP://HOST:PORT to the setting `listeners`"
+            f"the metadata lists {counted(len(brokers), 'node')} and no HTTP listener: name a console with --url, or "
+            "add HTTP://HOST:PORT to the setting `listeners`"
         )
     return addresses

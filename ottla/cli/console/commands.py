@@ -9,24 +9,26 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.common.wording import named_nodes
 
 Urls = Annotated[
     str,
     typer.Option(
         "--url",
         metavar="URL[,URL]",
-        help="The consoles of one or more nodes, such as http://127.0.0.1:19391. By default, --bootstrap finds them.",
+        help="The console URLs of one or more nodes, such as http://127.0.0.1:19391. By default, they are discovered "
+        "through --bootstrap.",
     ),
 ]
 
 
 def top(
-    once: Annotated[bool, typer.Option("--once", help="Print the overview once, as without a terminal.")] = False,
+    once: Annotated[bool, typer.Option("--once", help="Print the overview once and exit.")] = False,
     url: Urls = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Show health, problems, throughput, latency and lag, every second until Ctrl-C. --json prints them once."""
+    """Show health, problems, throughput, latency and lag, refreshed every second. --json prints them once."""
     from ottla.cli.console.api_client import ConsoleApiClient
     from ottla.cli.console.top_screen import TopScreen
 
@@ -48,7 +50,7 @@ def report(
     json: common.Json = False,
 ) -> None:
     """Write a support bundle: the state of the cluster, recent events, and each node's settings without secrets, its
-    metrics and its last log lines. It names topics, groups, users and hosts.
+    metrics and its last log lines. The bundle contains the names of topics, groups, users and hosts.
     """
     from ottla.cli.console.api_client import ConsoleApiClient
     from ottla.cli.console.support_bundle import SupportBundle
@@ -61,4 +63,6 @@ def report(
         for part, reason in bundle.missing.items():
             echo(f"ottla: {part} is missing: {reason}", err=True)
     facts = {"file": str(path), "nodes": bundle.nodes, "missing": bundle.missing}
-    common.report(json, facts, f"wrote {path} with the files of node {', '.join(map(str, bundle.nodes)) or '-'}")
+    common.report(
+        json, facts, f"wrote {path} with the files of {named_nodes(bundle.nodes) if bundle.nodes else 'no node'}"
+    )

@@ -45,7 +45,7 @@ class TopScreen:
                     screen = self._read_screen()
                     live.update(screen)
                 except ConsoleUnreachableError as error:
-                    live.update(Group(_plain(f"These figures are old: {error}", "reverse red"), screen))
+                    live.update(Group(_plain(f"These figures are stale: {error}", "reverse red"), screen))
 
     def _read_screen(self) -> RenderableType:
         overview = msgspec.json.decode(self._client.get_json("/overview"), type=Overview)

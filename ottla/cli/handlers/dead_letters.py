@@ -16,6 +16,7 @@ from ottla.cli.records import milliseconds
 from ottla.cli.terminal import echo
 from ottla.common.durations import DurationError, seconds
 from ottla.common.stop_signals import on_stop_signal
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.retries.core.dead_letter_index import DeadLetterStatus
 from ottla.retries.core.dead_letter_records import DeadLetterVerdict
@@ -42,7 +43,9 @@ Exception_ = Annotated[
 Since = Annotated[
     str,
     typer.Option(
-        "--since", help="Only those given up since then: 2h (ago), 2026-11-23T12:00:00, or milliseconds since 1970."
+        "--since",
+        help="Only those that became dead letters after this time: 2h (ago), 2026-11-23T12:00:00, or milliseconds "
+        "since 1970.",
     ),
 ]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
@@ -154,7 +157,9 @@ def redrive(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Process dead letters again, each once. Those of a key stay in order, and newer records of the key wait for them.
+    """Send dead letters to their handler once more.
+
+    Dead letters with the same key stay in order, and newer records with that key wait for them.
 
     Examples: ottla dead-letters redrive billing 12 15; ottla dead-letters redrive billing --exception Timeout
     """
@@ -168,7 +173,7 @@ def redrive(
         common.run(_redrive_periodically(group, bootstrap, filters, every_s))
         return
     count = common.run(_decide(DeadLetterVerdict.REDRIVEN, group, bootstrap, number, filters, yes=yes))
-    common.report(json, {"redriven": count}, f"{_count_text(count)} of group {group} redriven")
+    common.report(json, {"redriven": count}, f"{counted(count, 'dead letter')} of group {group} redriven")
 
 
 @app.command()
@@ -189,7 +194,7 @@ def discard(
     """
     filters = _filter_arguments(topic, key, exception, since)
     count = common.run(_decide(DeadLetterVerdict.DISCARDED, group, bootstrap, number, filters, yes=yes))
-    common.report(json, {"discarded": count}, f"{_count_text(count)} of group {group} discarded")
+    common.report(json, {"discarded": count}, f"{counted(count, 'dead letter')} of group {group} discarded")
 
 
 async def _decide(
@@ -227,7 +232,7 @@ async def _named(dead_letters: "OpenDeadLetters", numbers: Sequence[int]) -> "li
 def _confirm(verdict: DeadLetterVerdict, group: str, entries: "Sequence[DeadLetterEntry]") -> None:
     topics = ", ".join(sorted({entry.origin.topic for entry in entries}))
     what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
-    echo(f"{_count_text(len(entries))} of group {group}, from {topics}, {what}.", err=True)
+    echo(f"{counted(len(entries), 'dead letter')} of group {group}, from {topics}, {what}.", err=True)
     if not sys.stdin.isatty():
         common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
@@ -247,7 +252,7 @@ async def _redrive_periodically(group: str, bootstrap: str, filters: Mapping[str
                 except OttlaError as error:
                     echo(f"ottla: {error}", err=True)
                 else:
-                    echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_count_text(count)} redriven")
+                    echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {counted(count, 'dead letter')} redriven")
                 with suppress(TimeoutError):
                     async with asyncio.timeout(every_s):
                         await stopped.wait()
@@ -265,7 +270,3 @@ def _time(text: str) -> datetime:
     with suppress(DurationError):
         return datetime.now(UTC) - timedelta(seconds=seconds(text, "--since"))
     return datetime.fromtimestamp(milliseconds(text, "--since") / 1000, UTC)
-
-
-def _count_text(count: int) -> str:
-    return f"{count} dead letter{'s' * (count != 1)}"

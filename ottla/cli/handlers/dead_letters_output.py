@@ -9,6 +9,7 @@ import msgspec
 from ottla.cli import common
 from ottla.cli.terminal import as_line
 from ottla.client.json_records import plain
+from ottla.common.wording import counted
 from ottla.retries.core.dead_letter_index import DeadLetterEntry
 from ottla.retries.core.dead_letter_records import DeadLetterRecord
 
@@ -117,5 +118,5 @@ def _hexadecimal(value: bytes) -> str:
         characters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in row)
         lines.append(f"{start:08x}  {row.hex(' '):<47}  {characters}")
     if len(value) > HEX_MAX:
-        lines.append(f"... {len(value) - HEX_MAX} more bytes; --json shows all")
+        lines.append(f"... {counted(len(value) - HEX_MAX, 'more byte')}; --json shows all")
     return "\n".join(lines)

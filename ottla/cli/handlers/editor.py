@@ -62,7 +62,7 @@ def _edited(text: str, ending: str) -> str:
             done = subprocess.run(command, check=False)
         except OSError as error:
             raise EditorError(
-                f"the editor {editor!r} does not start: {error.strerror}; set EDITOR, or use --value"
+                f"the editor {editor!r} could not be started: {error.strerror}; set EDITOR, or use --value"
             ) from None
         if done.returncode:
             raise EditorError(f"{editor} exited with code {done.returncode}; nothing was changed")

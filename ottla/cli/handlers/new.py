@@ -16,7 +16,7 @@ NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 
 def new(
     folder: Annotated[
-        Path, typer.Argument(metavar="NAME", help="A new or empty directory. The service gets its name.")
+        Path, typer.Argument(metavar="NAME", help="A new or empty directory. The service is named after it.")
     ],
     json: common.Json = False,
 ) -> None:

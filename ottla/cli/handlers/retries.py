@@ -10,13 +10,17 @@ import typer
 from ottla.cli import common
 from ottla.cli.completion import Group, topic_names
 from ottla.cli.terminal import echo
+from ottla.common.wording import counted
 
 if TYPE_CHECKING:
     from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry
 
 GIVE_UP_WAIT_S = 5.0
 
-app = typer.Typer(no_args_is_help=True, help="Show, retry and give up the records of a group that wait for a retry.")
+app = typer.Typer(
+    no_args_is_help=True,
+    help="Show a group's records that are waiting for a retry, retry them now, or give up on them.",
+)
 
 Number = Annotated[int, typer.Argument(metavar="NUMBER", help="The offset from `ottla retries list`.", min=0)]
 Numbers = Annotated[
@@ -91,7 +95,7 @@ def retry_now(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Retry records at once instead of when they are due, also during an outage.
+    """Retry records immediately instead of when they are due, even during an outage.
 
     Example: ottla retries retry-now billing
     """
@@ -104,7 +108,9 @@ def retry_now(
             return len(selected)
 
     count = common.run(work())
-    common.report(json, {"retried": count}, f"{_count_text(count)} of group {group} retried now, if an app is running")
+    common.report(
+        json, {"retried": count}, f"{counted(count, 'record')} of group {group} retried now, if an app is running"
+    )
 
 
 @app.command(name="give-up")
@@ -117,7 +123,7 @@ def give_up(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Make waiting records dead letters, without further attempts. Later records of their keys are then processed.
+    """Turn waiting records into dead letters, without further attempts. Later records of their keys are then processed.
 
     Example: ottla retries give-up billing 17
     """
@@ -133,12 +139,13 @@ def give_up(
 
     count, waiting = common.run(work())
     done = count - len(waiting)
-    lines = [f"{_count_text(done)} of group {group} given up: see `ottla dead-letters list`"]
+    lines = [f"{counted(done, 'record')} of group {group} given up: see `ottla dead-letters list`"]
     if waiting:
         topics = ", ".join(sorted({retry.where.topic for retry in waiting}))
         lines.append(
-            f"{_count_text(len(waiting))} not given up yet. The request is stored, and a member of the group carries "
-            f"it out when it reads {topics}. If no handler listens there any more, run one that raises DeadLetter"
+            f"{counted(len(waiting), 'record')} not given up yet. The request is stored, and a member of the group "
+            f"carries it out when it reads {topics}. If no handler listens there any more, run one that raises "
+            "DeadLetter"
         )
     common.report(json, {"given_up": done, "requested": len(waiting)}, *lines)
 
@@ -169,12 +176,8 @@ async def _find(
 
 
 def _confirm(group: str, count: int) -> None:
-    echo(f"{_count_text(count)} of group {group} will be dead letters.", err=True)
+    echo(f"{counted(count, 'record')} of group {group} will be moved to the dead letters.", err=True)
     if not sys.stdin.isatty():
         common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
         common.fail("nothing was changed")
-
-
-def _count_text(count: int) -> str:
-    return f"{count} record{'s' * (count != 1)}"

@@ -21,7 +21,8 @@ def run(
         str,
         typer.Argument(
             metavar="MODULE:APP",
-            help="The app: billing:app is `app` in billing.py. The module name suffices if it has one app.",
+            help="The app: billing:app is `app` in billing.py. The module name is enough if the module has only one "
+            "app.",
         ),
     ],
     workers: Annotated[

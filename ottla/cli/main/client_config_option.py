@@ -40,7 +40,8 @@ def _template(
             metavar="FILE",
             callback=_set_variable,
             expose_value=False,
-            help=f"A TOML file with the addresses, the CA and the login. Default: {ENVIRONMENT_VARIABLE}.",
+            help="A TOML file with the cluster's addresses, its CA and your credentials. Default: "
+            f"{ENVIRONMENT_VARIABLE}.",
         ),
     ] = None,
 ) -> None:

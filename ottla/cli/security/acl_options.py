@@ -8,6 +8,7 @@ import typer
 from ottla.cli import common
 from ottla.cli.terminal import echo
 from ottla.client.security import acl_roles
+from ottla.common.wording import counted
 from ottla.v1 import admin_pb2 as pb
 
 
@@ -16,8 +17,8 @@ def _repeated(name: str, metavar: str, text: str) -> object:
 
 
 Names = list[str] | None
-Allow = Annotated[Names, _repeated("--allow", "User:NAME", "The principal to allow it to; User:* for all.")]
-Deny = Annotated[Names, _repeated("--deny", "User:NAME", "The principal to deny it to. A denial always wins.")]
+Allow = Annotated[Names, _repeated("--allow", "User:NAME", "The principal to allow, or User:* for everyone.")]
+Deny = Annotated[Names, _repeated("--deny", "User:NAME", "The principal to deny. A denial always wins.")]
 Operations = Annotated[
     Names,
     _repeated(
@@ -32,14 +33,16 @@ TransactionalIds = Annotated[Names, _repeated("--transactional-id", "NAME", "A t
 Hosts = Annotated[Names, _repeated("--host", "ADDRESS", "The client's IP address. Default: all.")]
 Schedules = Annotated[Names, _repeated("--schedule", "FUNCTION", "With --handler: a scheduled function of the app.")]
 Cluster = Annotated[bool, typer.Option("--cluster", help="The cluster itself.")]
-Prefixed = Annotated[bool, typer.Option("--prefixed", help="The names are prefixes, except the group of --handler.")]
-ProducerRole = Annotated[bool, typer.Option("--producer", help="Write, describe and create the topics.")]
-ConsumerRole = Annotated[bool, typer.Option("--consumer", help="Read the topics, in the groups.")]
+Prefixed = Annotated[
+    bool, typer.Option("--prefixed", help="Treat the names as prefixes, except for the group of --handler.")
+]
+ProducerRole = Annotated[bool, typer.Option("--producer", help="Allow writing to, describing and creating the topics.")]
+ConsumerRole = Annotated[bool, typer.Option("--consumer", help="Allow reading the topics as a member of the groups.")]
 HandlerRole = Annotated[
     bool,
     typer.Option(
         "--handler",
-        help="For ottla.App, Consume and Pull: as --consumer, with the group's retry logs and dead letters.",
+        help="For ottla.App, Consume and Pull: like --consumer, plus the group's retry logs and dead letters.",
     ),
 ]
 
@@ -173,6 +176,6 @@ def print_acls(acls: Sequence[pb.Acl], *, json: bool, done: str = "") -> None:
         common.print_json(rows)
         return
     if done:
-        echo(f"{done} {len(rows)} ACL{'s' * (len(rows) != 1)}")
+        echo(f"{done} {counted(len(rows), 'ACL')}")
     columns = [name.upper() for name in acl_facts(pb.Acl())]
     common.print_lines(columns, [list(row.values()) for row in rows])

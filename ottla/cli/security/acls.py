@@ -16,7 +16,7 @@ from ottla.v1 import admin_pb2 as pb
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
 
-app = typer.Typer(no_args_is_help=True, help="Add, list, remove and explain the rights of users.")
+app = typer.Typer(no_args_is_help=True, help="Add, list, remove and explain access control rules (ACLs).")
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ def add(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Allow or deny operations. Existing ACLs stay.
+    """Allow or deny operations. Existing ACLs are kept.
 
     Examples: ottla acls add --allow User:anna --operation write --topic orders; ottla acls add --allow User:billing
     --handler --topic orders --group billing
@@ -87,7 +87,7 @@ def remove(
     prefixed: options.Prefixed = False,
     host: options.Hosts = None,
     principal: Annotated[
-        str, typer.Option("--principal", metavar="User:NAME", help="Instead: remove all ACLs of this principal.")
+        str, typer.Option("--principal", metavar="User:NAME", help="Remove all ACLs of this principal instead.")
     ] = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
@@ -111,7 +111,9 @@ def remove(
 
 @app.command("list")
 def list_acls(
-    principal: Annotated[str, typer.Option("--principal", metavar="User:NAME", help="Only this principal's.")] = "",
+    principal: Annotated[
+        str, typer.Option("--principal", metavar="User:NAME", help="Only the ACLs of this principal.")
+    ] = "",
     topic: options.Topics = None,
     group: options.Groups = None,
     transactional_id: options.TransactionalIds = None,
@@ -136,18 +138,23 @@ def list_acls(
 @app.command()
 def explain(
     principal: Annotated[str, typer.Option("--principal", metavar="User:NAME", help="The client's principal.")],
-    operation: Annotated[str, typer.Option("--operation", metavar="OPERATION", help="Such as read or write.")],
+    operation: Annotated[
+        str, typer.Option("--operation", metavar="OPERATION", help="The operation, such as read or write.")
+    ],
     topic: options.Topics = None,
     group: options.Groups = None,
     transactional_id: options.TransactionalIds = None,
     cluster: options.Cluster = False,
     host: Annotated[
-        str, typer.Option("--host", metavar="ADDRESS", help="The client's IP address. Default: one that no ACL names.")
+        str,
+        typer.Option(
+            "--host", metavar="ADDRESS", help="The client's IP address. Default: an address that appears in no ACL."
+        ),
     ] = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Tell which ACL or setting allows or denies an operation, and what is missing. Exit code 1 if it is denied.
+    """Explain which ACL or setting allows or denies an operation, and what is missing. Exit code 1 if it is denied.
 
     Example: ottla acls explain --principal User:anna --operation read --topic orders
     """

@@ -9,7 +9,7 @@ import typer
 from ottla.cli import common
 from ottla.common.node_ids import NODES_PER_HOST_MAX
 
-app = typer.Typer(no_args_is_help=True, help="Create, renew and show TLS certificates, without a CA of your own.")
+app = typer.Typer(no_args_is_help=True, help="Create, renew and show TLS certificates. You do not need your own CA.")
 
 FOLDER = Path("ottla-certs")
 Folder = Annotated[Path, typer.Option("--dir", help="The folder with the CAs and certificates.")]
@@ -19,9 +19,9 @@ Days = Annotated[int, typer.Option(min=1, max=36_500, help="How long the certifi
 @app.command()
 def create(
     folder: Folder = FOLDER,
-    nodes: Annotated[int, typer.Option(min=0, max=1000, help="Create certificates for the nodes 1 to N.")] = 0,
+    nodes: Annotated[int, typer.Option(min=0, max=1000, help="Create certificates for nodes 1 to N.")] = 0,
     node: Annotated[
-        list[int] | None, typer.Option(min=0, metavar="ID", help="Create those of this node. Can be repeated.")
+        list[int] | None, typer.Option(min=0, metavar="ID", help="Create certificates for this node. Can be repeated.")
     ] = None,
     nodes_per_host: Annotated[
         int,
@@ -61,7 +61,7 @@ def create(
         certificates.create_node(node_id, [name.replace("{node}", str(node_id)) for name in host or ()], nodes_per_host)
     for name in client or ():
         certificates.create_client(name)
-    lines = [f"wrote {path}" for path in certificates.written] or ["all files exist already"]
+    lines = [f"wrote {path}" for path in certificates.written] or ["all files already exist"]
     if node_ids:
         lines.append(f"node {node_ids[0]} needs these settings, and listener.security.protocol.map:")
         lines += [f"  \"{key}\" = '{value}'" for key, value in certificates.node_settings(node_ids[0]).items()]
@@ -72,12 +72,14 @@ def create(
 @app.command()
 def renew(
     folder: Folder = FOLDER,
-    ca: Annotated[bool, typer.Option("--ca", help="Also extend both CAs, even if they last long enough.")] = False,
+    ca: Annotated[
+        bool, typer.Option("--ca", help="Also extend both CAs, even if they would outlast the new certificates.")
+    ] = False,
     days: Days = 365,
     json: common.Json = False,
 ) -> None:
-    """Replace all keys and certificates of nodes and clients, also expired ones. Running nodes and clients use changed
-    files within seconds.
+    """Replace all keys and certificates of nodes and clients, including expired ones. Running nodes and clients use
+    changed files within seconds.
 
     A CA is extended if it would expire before the new certificates. It keeps its key, so the files can be
     copied in any order.

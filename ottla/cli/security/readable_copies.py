@@ -5,6 +5,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from ottla.client.security.acl_roles import TOPIC
+from ottla.common.wording import counted
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import is_retry_topic_of
 from ottla.v1 import admin_pb2 as pb
@@ -45,7 +46,7 @@ async def warnings(admin: "Admin", denied: pb.Acl) -> list[str]:
         )
         lines.append(f"  ottla acls add {shlex.join(words)}")
     if len(copies) > COPIES_MAX:
-        lines.append(f"warning: {len(copies) - COPIES_MAX} more topics with copies of {name} were not checked")
+        lines.append(f"warning: did not check {counted(len(copies) - COPIES_MAX, 'more topic')} with copies of {name}")
     future = await admin.explain_access(principal, "read", TOPIC, topic_names.dead_letters("any-new-group"), host=host)
     if future.allowed:
         lines.append(

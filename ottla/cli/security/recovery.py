@@ -49,7 +49,9 @@ def recover_user(
 
 
 def recover_acls(
-    principal: Annotated[str, typer.Option("--principal", metavar="User:NAME", help="The one who gets access.")],
+    principal: Annotated[
+        str, typer.Option("--principal", metavar="User:NAME", help="The principal that regains access.")
+    ],
     data_dir: DataDir = DATA_DIR,
     json: common.Json = False,
 ) -> None:

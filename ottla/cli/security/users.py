@@ -24,7 +24,7 @@ app = typer.Typer(no_args_is_help=True, help="Create, list and delete users, and
 
 PASSWORD_BYTES = 24
 
-UserName = Annotated[str, typer.Argument(metavar="NAME", help="In ACLs, its principal is User:NAME.")]
+UserName = Annotated[str, typer.Argument(metavar="NAME", help="The user's name. In ACLs, its principal is User:NAME.")]
 PasswordFile = Annotated[
     Path | None, typer.Option("--password-file", metavar="FILE", help="A file whose first line is the password.")
 ]
@@ -55,7 +55,13 @@ def create(
         str, typer.Option("--mechanism", metavar="MECHANISM", help="SCRAM-SHA-256 or SCRAM-SHA-512. Default: both.")
     ] = "",
     iterations: Annotated[
-        int, typer.Option("--iterations", min=ITERATIONS_MIN, max=ITERATIONS_MAX, help="Of the password's hash.")
+        int,
+        typer.Option(
+            "--iterations",
+            min=ITERATIONS_MIN,
+            max=ITERATIONS_MAX,
+            help="The number of iterations of the password hash.",
+        ),
     ] = ITERATIONS_MIN,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
@@ -80,7 +86,7 @@ def create(
         return True
 
     if not ask_admin(bootstrap, work):
-        common.fail(f"user {name!r} exists already: use rotate to change its password")
+        common.fail(f"user {name!r} already exists: use rotate to change its password")
     _report(name, f"created user {name}", password if generate else None, config, json=json)
 
 
@@ -93,7 +99,7 @@ def rotate(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Replace a user's password, which is read as for `create`. New logins need the new one at once."""
+    """Change a user's password, with the same options as `create`. It applies to new logins immediately."""
     password = read_password(password_file, generate=generate)
     config = _client_config(name, password, bootstrap, save_config)
 
@@ -112,7 +118,7 @@ def rotate(
 
 @app.command()
 def delete(name: UserName, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
-    """Delete a user's credentials. Its ACLs stay: remove them with `ottla acls remove --principal User:NAME`."""
+    """Delete a user's credentials. Its ACLs are kept: remove them with `ottla acls remove --principal User:NAME`."""
     ask_admin(bootstrap, lambda admin: admin.delete_user(name))
     _report(name, f"deleted user {name}", None, None, json=json)
 

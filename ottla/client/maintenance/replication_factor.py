@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from ottla.client.maintenance.replica_placement import PlacedPartition, ReplicaPlacement, TooFewBrokersError
 from ottla.common.hosts import NO_HOSTS, Hosts
+from ottla.common.wording import counted
 
 
 def moves_to_factor(
@@ -38,8 +39,9 @@ def moves_to_factor(
                 )
             if added is None:
                 raise TooFewBrokersError(
-                    f"{partition.topic}-{partition.partition} cannot have {factor} replicas: {len(racks)} brokers are "
-                    f"alive; start more nodes first, or use fewer replicas"
+                    f"{partition.topic}-{partition.partition} cannot have {factor} replicas: "
+                    f"{counted(len(racks), 'broker is', 'brokers are')} alive; start more nodes first, or use fewer "
+                    "replicas"
                 )
             replicas.append(added)
         if replicas != list(partition.replicas):

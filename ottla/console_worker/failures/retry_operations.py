@@ -150,8 +150,8 @@ class RetryOperations:
             )
             if retry is None:
                 raise ResourceNotFoundError(
-                    f"offset {request.offset} of {where.topic}-{where.partition} does not wait for a retry any more: "
-                    f"the handler has processed it, or it is a dead letter"
+                    f"offset {request.offset} of {where.topic}-{where.partition} is no longer waiting for a retry: "
+                    "the handler has processed it, or it is a dead letter"
                 )
             if retry.place.among_dead_letters:
                 record = await DeadLetterTopic(access.logs, group).record(retry.place.at)

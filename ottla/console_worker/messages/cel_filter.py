@@ -45,8 +45,8 @@ class CelFilter:
             self._program = self._environment.compile(expression)
         except RuntimeError as error:
             raise CelFilterError(
-                f"the filter is invalid ({_reason(error)}): write CEL about {', '.join(variables)}, such as "
-                f'`value.total > 100 && key.startsWith("eu-")`'
+                f"the filter is invalid ({_reason(error)}): write a CEL expression that uses {', '.join(variables)}, "
+                'such as `value.total > 100 && key.startsWith("eu-")`'
             ) from None
 
     def is_true_for(self, variables: dict[str, Any]) -> bool:
@@ -55,7 +55,9 @@ class CelFilter:
             result = self._program.eval(data=_with_zero_bytes(variables) if r"\x00" in repr(variables) else variables)
             value = result.value()
         except MemoryError:
-            raise CelMemoryError("the filter needs more memory than the console has: build no long strings") from None
+            raise CelMemoryError(
+                "the filter needs more memory than the console has: avoid building long strings"
+            ) from None
         except (RuntimeError, ValueError, TypeError) as error:
             raise CelFilterError(_reason(error)) from None
         if isinstance(value, bool):

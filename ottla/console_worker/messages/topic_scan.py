@@ -8,6 +8,7 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError, NoPartitionError
 from ottla.client.offsets import OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.common.wording import counted
 from ottla.console_worker.messages.partition_scan import BackwardScan, ForwardScan, PartitionScan, ScanContext
 from ottla.console_worker.messages.record_matcher import RecordMatcher
 from ottla.console_worker.messages.requests import MessageRange, MessageSelection, decode_positions
@@ -105,7 +106,9 @@ def select_partitions(selection: MessageSelection, count: int) -> list[int]:
     """Return the partitions that a request reads. Raises NoPartitionError."""
     named = sorted(decode_positions(selection.positions) or set(selection.partitions))
     if named and named[-1] >= count:
-        raise NoPartitionError(f"{selection.topic} has partitions 0 to {count - 1}; there is no partition {named[-1]}")
+        raise NoPartitionError(
+            f"{selection.topic} has {counted(count, 'partition')}, numbered from 0; there is no partition {named[-1]}"
+        )
     if not named and selection.key and not selection.all_partitions:
         return [partition_for_key(selection.key.encode(), count)]
     return named or list(range(count))

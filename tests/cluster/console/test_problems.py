@@ -94,10 +94,10 @@ def test_the_health_names_the_most_serious_problem() -> None:
     facts = MetadataFacts(3, [2], partitions=PartitionFaults({"orders": 1}, {}, {"a": 2, "b": 3}))
     problems = most_serious_first(list(metadata_problems(facts)))
     assert [each.page for each in problems] == ["/topics/orders", "/brokers", "/topics"]
-    assert problems[2].text == "5 partitions of 2 topics lack a replica."
+    assert problems[2].text == "5 partitions of 2 topics are under-replicated."
     health = health_of(3, problems)
     assert health.level == "critical"
-    assert health.sentence == "1 partition of orders has no leader, and node 2 does not serve."
+    assert health.sentence == "1 partition of orders has no leader, and node 2 is unavailable."
 
 
 def test_a_group_without_members_does_not_change_the_health() -> None:
@@ -120,7 +120,7 @@ def test_the_name_of_a_group_cannot_extend_a_recommended_command() -> None:
     [
         (NodeVitals(), []),
         (NodeVitals(disk_free_bytes=11, disk_total_bytes=100, certificate_expiry_ms=NOW_MS + 31 * DAY_MS), []),
-        (NodeVitals(disk_free_bytes=9, disk_total_bytes=100), [("warning", "Node 1 has 9% of its disk left.")]),
+        (NodeVitals(disk_free_bytes=9, disk_total_bytes=100), [("warning", "Node 1 has 9% of its disk space left.")]),
         (NodeVitals(certificate_expiry_ms=NOW_MS + DAY_MS), [("warning", "A certificate of node 1 expires in 1 day.")]),
         (NodeVitals(certificate_expiry_ms=NOW_MS - 1), [("critical", "A certificate of node 1 has expired.")]),
         (NodeVitals(open_files=900, open_files_max=-1), []),
@@ -141,7 +141,7 @@ def test_a_group_before_a_last_marker_has_no_lag_and_is_not_stuck_when_a_record_
 def test_a_group_that_waits_for_a_transaction_is_not_stuck(is_pending: bool) -> None:
     group = summary((50, 50), (10, 10), record=NextRecord(11, 0, not is_pending), is_pending=is_pending)
     assert (group.stuck, group.waits_for_transaction) == (False, True)
-    assert [problem.text for problem in group_problems(group)] == ["Group g waits for an open transaction."]
+    assert [problem.text for problem in group_problems(group)] == ["Group g is waiting for an open transaction."]
 
 
 def test_a_degraded_node_is_named_with_the_reason() -> None:

@@ -101,7 +101,7 @@ def test_a_missing_controller_is_reported_in_time() -> None:
     world = World(None)
     with pytest.raises(ControllerUnavailableError, match="within 2 s"):
         simulate(world.client.call(REQUEST, 2.0))
-    with pytest.raises(ControllerUnavailableError, match="knows no leader"):
+    with pytest.raises(ControllerUnavailableError, match="does not know of a leader"):
         simulate(world.client.call_once(REQUEST, 2.0))
 
 

@@ -24,7 +24,7 @@ from tests.support.callers import ANYBODY
 )
 def test_the_error_names_the_voters_and_the_remedy(voters: set[int], gone: set[int], said: str) -> None:
     text = no_leader(1, voters, gone)
-    assert text.startswith("there is no controller: node 1 knows no leader")
+    assert text.startswith("there is no controller: node 1 does not know of a leader")
     assert said in text
 
 

@@ -28,7 +28,7 @@ def test_the_lowest_node_bootstraps_when_all_are_new_and_have_the_same_list() ->
 def test_no_node_bootstraps_until_all_have_answered() -> None:
     step = next_step(new(1), heard(new(2)))
     assert isinstance(step, RetryJoin)
-    assert "waits for node 3" in step.reason
+    assert "is waiting for node 3" in step.reason
     assert "Start node 3" in step.reason
 
 

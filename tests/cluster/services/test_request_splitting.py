@@ -91,5 +91,5 @@ def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) 
 def test_a_request_makes_no_more_partitions_than_one_topic_may_have() -> None:
     """Otherwise a few bytes could request millions of partitions. Kafka has the same limit for a whole request."""
     assert change(topics(10, partitions=1000))[1] == [10]
-    with pytest.raises(PolicyViolationError, match="11 topics with 11000 partitions"):
+    with pytest.raises(PolicyViolationError, match="11000 partitions in 11 topics"):
         change(topics(11, partitions=1000))

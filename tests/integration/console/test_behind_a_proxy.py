@@ -63,12 +63,12 @@ def test_pages_work_under_a_prefix_and_claim_nothing_unknown(
             links = page.evaluate("[...document.links].map((link) => link.pathname)")
             assert [link for link in links if not link.startswith(f"{PREFIX}/")] == []
         page.get_by_role("link", name="Overview").click()
-        expect(page.locator(".health")).to_contain_text("All 3 nodes serve")
+        expect(page.locator(".health")).to_contain_text("All 3 nodes are up")
         # As in a network where only the proxy is reachable.
         page.route("**/livez", lambda route: route.abort())
         tab.expects_failed_requests = True
     expect(page.locator(".health")).to_have_text("The health of the cluster is unknown.")
-    expect(page.locator("body")).not_to_contain_text(re.compile("nodes serve|serving"))
+    expect(page.locator("body")).not_to_contain_text(re.compile("nodes are up|serving"))
 
 
 def test_a_page_whose_stylesheet_does_not_arrive_says_so(cluster: LocalCluster, tab: ConsoleTab) -> None:

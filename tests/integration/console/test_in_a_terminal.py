@@ -69,10 +69,10 @@ def test_the_demo_opens_its_failover_and_top_outlives_its_cluster(tmp_path: Path
             time.sleep(wait.pause_s)
             wait.record_obstacle("none")
         with in_terminal(tmp_path, "top", "--url", url) as top:
-            top.read_until("All 3 nodes serve")
+            top.read_until("All 3 nodes are up")
             demo.process.send_signal(signal.SIGINT)
             assert demo.process.wait(LIMIT_S) == 0
-            top.read_until("These figures are old")
+            top.read_until("These figures are stale")
             top.process.send_signal(signal.SIGINT)
             top.read_until(ORDINARY_SCREEN)
     assert list(tmp_path.glob("ottla-demo-*")) == []

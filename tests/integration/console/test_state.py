@@ -171,8 +171,8 @@ def test_pages_and_commands_continue_without_a_node(console: SecureConsole, tab:
     expect(health).to_contain_text("leads the quorum")
     expect(tab.page.get_by_role("img", name="Ack latency")).to_be_visible()
     console.cluster.kill(1)
-    expect(health).to_contain_text("Node 1 does not serve.")
-    expect(health).to_contain_text("3 partitions of orders lack a replica.")
+    expect(health).to_contain_text("Node 1 is unavailable.")
+    expect(health).to_contain_text("3 partitions of orders are under-replicated.")
     expect(health).to_contain_text("If it is lost, start it with an empty data directory")
     # The other two nodes have a replica of each partition already.
     expect(health).not_to_contain_text("--move-off")
@@ -184,7 +184,7 @@ def test_pages_and_commands_continue_without_a_node(console: SecureConsole, tab:
     tab.check_page()
     until(console, console.log_in("anna", 2), "/brokers", lambda it: it["slow_followers"])
     urls = ",".join(node.http_url for node in console.cluster.nodes)
-    assert "Node 1 does not serve" in run_command(console, "top", "--once", "--url", urls)
+    assert "Node 1 is unavailable" in run_command(console, "top", "--once", "--url", urls)
     check_report(console, tmp_path / "report.tar.gz")
 
 

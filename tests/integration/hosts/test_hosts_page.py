@@ -82,7 +82,7 @@ def test_the_pages_give_a_secure_cluster_and_restore_it(tmp_path: Path, variant:
         _check_ports_and_addresses(operator)
         if not operator.uses_compose:
             assert center.run_on(1, "systemd-analyze verify /etc/systemd/system/ottla.service") == ""
-        assert operator.follow(HOSTS, "Pin the cluster id").count("healthy: nodes that serve: 3") == 3
+        assert operator.follow(HOSTS, "Pin the cluster id").count("healthy: 3 nodes are up") == 3
         operator.follow(HOSTS, "Renew the certificates")
         until(lambda: all(operator.log_of(node).count("certificates reloaded") >= 4 for node in NODE_IDS), "renewals")
         _crash_a_node(operator)

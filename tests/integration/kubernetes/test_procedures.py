@@ -128,7 +128,7 @@ def test_scaling_and_growing_volumes_restart_no_other_node_and_data_outlasts_an_
             assert [claim["status"]["capacity"]["storage"] for claim in claims] == ["50Gi"] * 5
             cluster.follow("Removing a node")
             output = cluster.follow("Removing a node", {"count: 4": "count: 3", "-5": "-4", " 5": " 4"})
-            assert "nodes that serve: 3" in output
+            assert "3 nodes are up" in output
         assert_orderly_stops(cluster, "ottla-4", "ottla-5")
 
         cluster.follow("Uninstalling")

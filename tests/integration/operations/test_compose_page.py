@@ -75,12 +75,12 @@ def test_the_commands_of_the_page_work(tmp_path: Path, monkeypatch: pytest.Monke
         )
         assert compose.ottla(1, "consume fruit --from-beginning --exit") == "one\n"
 
-        assert "healthy: nodes that serve: 3" in follow(compose, "Upgrade")
+        assert "healthy: 3 nodes are up" in follow(compose, "Upgrade")
 
         directory_id = ("exec", "-T", "node2", "cat", "directory.id")
         lost_id = compose(*directory_id)
-        assert "healthy: nodes that serve: 3" in follow(compose, "Replace a lost volume")
+        assert "healthy: 3 nodes are up" in follow(compose, "Replace a lost volume")
         assert compose(*directory_id) != lost_id
         assert b"banana" in compose("exec", "-T", "node2", "sh", "-c", "cat orders-0/*.log")
 
-        assert "healthy: nodes that serve: 5" in follow(compose, "More nodes")
+        assert "healthy: 5 nodes are up" in follow(compose, "More nodes")

@@ -91,7 +91,7 @@ def _lose_and_recover(compose: Compose) -> None:
     docker("volume", "rm", f"{PROJECT}_data1", f"{PROJECT}_data2")
     compose("up", "-d", "node1", "node2")
     for node in (1, 2):
-        compose.until_it_says(node, "waits for node 3")
+        compose.until_it_says(node, "is waiting for node 3")
     compose("up", "-d", "node3")
     for node in OLD:
         compose.until_it_says(node, "recover from its metadata: `ottla quorum recover`")

@@ -65,7 +65,7 @@ def test_a_lost_folder_and_then_a_lost_majority(cluster: LocalCluster) -> None:
         cluster.kill(node_id)
     shutil.rmtree(_folder(cluster.node(1)))
     survivor = cluster.node(3)
-    assert "with 1 topics" in ottla(cluster, f"quorum recover --config {survivor.config} --look")
+    assert "with 1 topic;" in ottla(cluster, f"quorum recover --config {survivor.config} --look")
     assert "only voter" in ottla(cluster, f"quorum recover --config {survivor.config} --yes")
     cluster.start(3)
     asyncio.run(cluster.wait_serving([3]))

@@ -124,7 +124,7 @@ def test_a_broker_key_of_kafka_is_refused_with_the_reason(key: str, reason: str)
 
 @pytest.mark.parametrize("key", ["qqq", "retention.hours", "retention"])
 def test_the_error_for_an_unknown_key_without_a_similar_one_lists_all_keys(key: str) -> None:
-    with pytest.raises(InvalidConfigError, match=r"known are cleanup\.policy, .*unclean"):
+    with pytest.raises(InvalidConfigError, match=r"the valid names are cleanup\.policy, .*unclean"):
         check(TOPIC, key, "1")
 
 

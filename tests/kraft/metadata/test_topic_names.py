@@ -27,7 +27,7 @@ def test_valid_names_are_accepted(name: str) -> None:
         ("", "empty"),
         (".", "'.' or '..'"),
         ("..", "'.' or '..'"),
-        ("x" * 250, "250 characters, at most 249"),
+        ("x" * 250, "250 characters, but at most 249"),
         ("a b", "only ASCII letters"),
         ("a\n", "only ASCII letters"),
         ("zażółć", "only ASCII letters"),

@@ -65,14 +65,14 @@ def test_the_error_for_too_many_replicas_names_the_live_brokers() -> None:
     lab.fence(2)
     code, message = refused(lab, NewTopic(name="t", replication_factor=4))
     assert code == ErrorCode.INVALID_REPLICATION_FACTOR
-    assert "3 brokers are registered, 2 of them alive (1, 3)" in message
+    assert "the cluster has 3 brokers (2 up); use at most 3" in message
 
 
 def test_without_a_live_broker_no_topic_can_be_created() -> None:
     lab = Lab(2)
     lab.fence(1, 2)
     code, message = refused(lab, NewTopic(name="t", replication_factor=1))
-    assert (code, "none of the 2" in message) == (ErrorCode.INVALID_REPLICATION_FACTOR, True)
+    assert (code, "no broker is up (2 registered)" in message) == (ErrorCode.INVALID_REPLICATION_FACTOR, True)
 
 
 @pytest.mark.parametrize(
@@ -192,7 +192,7 @@ def test_partitions_can_be_added_with_given_replicas() -> None:
     ("request_", "error", "words"),
     [
         (CreatePartitions(topic="u", total_count=2), UnknownTopicError, "no topic 'u'"),
-        (CreatePartitions(topic="t", total_count=1), InvalidPartitionsError, "has 1 partitions"),
+        (CreatePartitions(topic="t", total_count=1), InvalidPartitionsError, "has 1 partition and"),
         (CreatePartitions(topic="t", total_count=0), InvalidPartitionsError, "only be added"),
         (
             CreatePartitions(topic="t", total_count=3, assignments=((1, 2),)),
@@ -217,7 +217,7 @@ def test_adding_partitions_needs_a_live_broker() -> None:
     lab = Lab(2)
     lab.create("t", (1, 2))
     lab.fence(1, 2)
-    with pytest.raises(InvalidReplicationFactorError, match="none of the 2 registered"):
+    with pytest.raises(InvalidReplicationFactorError, match="no broker is up"):
         lab.call(CreatePartitions(topic="t", total_count=2), replies.Done)
 
 

@@ -54,7 +54,7 @@ def test_the_last_complete_replica_cannot_be_unregistered_before_an_unclean_elec
     lab.fence(2, 3)
     assert (lab.partition("t").isr, lab.partition("t").elr) == ((), (3,))
     lab.start(2)
-    way_out = r"of 1 partitions \(t\): start it; .* its data: `ottla topics elect --unclean t`"
+    way_out = r"of 1 partition \(t\): start it; .* its data: `ottla topics elect --unclean t`"
     with pytest.raises(InvalidRequestError, match=way_out):
         lab.call(UnregisterBrokerRequest(node_id=3), replies.Done)
     lab.call(ElectLeaders(unclean=True, partitions=(("t", 0),)), replies.LeadersElected)

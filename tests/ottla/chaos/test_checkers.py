@@ -125,7 +125,7 @@ INCONCLUSIVE: dict[str, list[HistoryEvent]] = {
     "not read at the end": [*SENDS],
     "no observable effect": [*GOOD, kill(1, 2, "")],
     "No fault was injected": [*GOOD, RunStarted(0, ChaosScenario(faults=(FaultRule(("kill",)),)), "", ())],
-    "Partition 1 never served p": [*GOOD, send(4, "0d", "info", partition=1)],
+    "Partition 1 was never available to p": [*GOOD, send(4, "0d", "info", partition=1)],
     "last send of p": [*GOOD, SendOp(5, 4, "p", 0, "d", "fail", error="a fatal error")],
     "before the fault pause": [*GOOD, kill(1, 2), RunStarted(0, ChaosScenario(faults=(LATE_PAUSE,)), "", ())],
     "not completed": [*GOOD, RunAborted(5, "a hook has failed")],

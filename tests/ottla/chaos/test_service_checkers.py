@@ -214,7 +214,7 @@ def test_the_documented_scenarios_are_valid(page: str) -> None:
 def test_the_verdict_says_if_a_mistake_needs_no_fault() -> None:
     repeats = result(1, 1.5, 2), result(2, 5), result(2, 6, 2), sent(3), result(3, 5), result(3, 6, 2)
     explanation = judge_history(History(history(*repeats, promise="exactly-once"))).explanation
-    assert explanation.endswith("1 of them was sent from 1.0 s on, unrelated to a fault.")
+    assert explanation.endswith("1 of them was sent from 1.0 s onwards, unrelated to any fault.")
 
 
 def test_a_single_record_is_in_the_singular() -> None:

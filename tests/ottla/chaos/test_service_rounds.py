@@ -169,7 +169,7 @@ def test_the_outage_needs_its_hooks() -> None:
 
 @pytest.mark.parametrize("fails_sends", [True, False])
 def test_a_topic_is_not_blamed_for_sends_that_the_test_has_made_fail(fails_sends: bool) -> None:
-    kill = FaultInjected(28, 20, "kill", "all", (1,), "confirmed unreachable", fails_sends=fails_sends)
+    kill = FaultInjected(28, 20, "kill", "all", (1,), "the node stopped responding", fails_sends=fails_sends)
     events = history(TopicDescribed(0, "orders", 1, {}), result(2, 5), sent(19), kill, committed=20)
     verdict = judge_history(History(events))
     assert (verdict.result, bool(verdict.weak_settings)) == ("fail", not fails_sends)

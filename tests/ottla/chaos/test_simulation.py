@@ -363,7 +363,7 @@ def test_a_run_does_not_trust_the_seeds_of_another_app_and_survives_half_a_line(
     command = f"simulate {file} --jobs 1 --state {state} --no-shrink"
     assert CliRunner().invoke(app, command).exit_code == 0
     state.write_text(state.read_text() + '{"seed": 4')
-    assert "1 finished seeds were read" in CliRunner().invoke(app, command).output
+    assert "1 finished seed was read" in CliRunner().invoke(app, command).output
     code.write_text(code.read_text() + "def check() -> None: assert False\n")
     assert CliRunner().invoke(app, command).exit_code == 1
 

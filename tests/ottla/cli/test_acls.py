@@ -66,7 +66,7 @@ def test_the_commands_of_the_page_work(ottla: Ottla, cluster: LocalCluster, tmp_
 
 def test_users_are_created_once_and_a_generated_password_is_printed(ottla: Ottla, kafka: str) -> None:
     assert len(ottla("users create carl --generate --mechanism SCRAM-SHA-512 --json").facts["password"]) == 32
-    assert "exists already" in ottla("users create carl", stdin="pencil\n").err
+    assert "already exists" in ottla("users create carl", stdin="pencil\n").err
     assert "has no password" in ottla("users rotate carl").err
     assert "RESOURCE_NOT_FOUND" in ottla("users rotate nobody --generate").err
     tool = f"kafka-configs {kafka} --user carl"

@@ -18,7 +18,7 @@ def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, clu
     ottla("topics create checked --partitions 4")
     well = ottla("cluster check --wait 150s")
     assert (well.code, well.err) == (0, "")
-    assert "healthy: nodes that serve: 4" in well.out
+    assert "healthy: 4 nodes are up" in well.out
     few = ottla("cluster check --nodes 5")
     assert (few.code, few.out) == (1, "")
     assert few.err == "ottla: not healthy: 4 of 5 nodes have joined\n"
@@ -28,10 +28,10 @@ def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, clu
         pass
     assert broken.code == 1
     assert broken.facts["ok"] is False
-    assert any("node 3 does not serve" in each for each in broken.facts["problems"])
+    assert any("node 3 is unavailable" in each for each in broken.facts["problems"])
     waited = ottla("cluster check --wait 2s")
     assert waited.code == 1
-    assert "node 3 does not serve" in waited.err
+    assert "node 3 is unavailable" in waited.err
     cluster.start(3)
     again = ottla("cluster check --wait 150s --json")
     assert (again.code, again.facts["ok"], again.facts["problems"]) == (0, True, [])
@@ -56,11 +56,11 @@ def test_all_problems_are_listed_by_severity() -> None:
     assert missing(whole, []) == []
     assert missing(pb.DescribeClusterResponse(controller_id=-1, brokers=brokers), [topic]) == [
         "there is no controller: too few voters are up",
-        "node 2 does not serve",
-        "the disk of node 2 is full",
-        "the clock of node 1 differs from the others'",
+        "node 2 is unavailable",
+        "the disk is full on node 2",
+        "the clock differs from the others' on node 1",
         (
-            "only one host serves, so no majority confirms the time: until another host returns, nothing expires by "
+            "only one host is up, so no majority confirms the time: until another host returns, nothing expires by "
             "age on a node that has restarted or whose clock was set"
         ),
         "there is no leader for t-1 (waiting for node 2, which has all records)",
@@ -78,7 +78,7 @@ def test_all_problems_are_listed_by_severity() -> None:
 def test_the_cause_is_reported_although_the_last_check_was_cut_short(monkeypatch: pytest.MonkeyPatch) -> None:
     async def slow_check(_: object) -> Finding:
         await asyncio.sleep(3)
-        return Finding(["node 3 does not serve"])
+        return Finding(["node 3 is unavailable"])
 
     monkeypatch.setattr("ottla.client.cluster_check._CheckAttempt.run_check", slow_check)
-    assert simulate(cluster_check.check_cluster("node1:9090", wait_s=5)).problems == ["node 3 does not serve"]
+    assert simulate(cluster_check.check_cluster("node1:9090", wait_s=5)).problems == ["node 3 is unavailable"]

@@ -147,11 +147,11 @@ def test_a_group_of_both_protocols_is_described(cluster: LocalCluster, ottla: Ot
 @pytest.mark.parametrize(
     ("line", "says"),
     [
-        ("groups describe", "name groups, or use --all-groups"),
+        ("groups describe", "specify at least one group, or use --all-groups"),
         ("groups reset-offsets g --topic t", "exactly one of --to-earliest"),
         ("groups reset-offsets g --topic t --to-latest --to-earliest", "exactly one of"),
         ("groups reset-offsets g --to-latest", "name topics with --topic"),
-        ("groups reset-offsets g --topic t:x --to-latest", "not like orders"),
+        ("groups reset-offsets g --topic t:x --to-latest", "is invalid; write orders"),
         ("groups reset-offsets g --topic t --by-duration 3h", "ISO 8601"),
     ],
 )

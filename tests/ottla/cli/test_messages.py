@@ -88,7 +88,7 @@ def test_settings_of_new_clusters_are_not_ignored_for_old_ones(tmp_path: Path, f
     ottla("local", "init", "--dir", str(tmp_path), "--nodes", "1", "--base-port", free)
     done = ottla("local", "up", "--dir", str(tmp_path), "--nodes", "3")
     assert done.returncode == 1
-    assert "--nodes, --base-port and --set are only for new ones" in done.stderr
+    assert "--nodes, --base-port and --set apply only to new clusters" in done.stderr
     assert not list(tmp_path.glob("*.pid"))
 
 
@@ -125,7 +125,7 @@ def test_a_failed_node_is_reported_with_its_last_log_lines(tmp_path: Path) -> No
         finally:
             made.down()
 
-    with pytest.raises(LocalClusterError, match=r"node 1 does not serve after 1.5 s(.|\n)*node1.log"):
+    with pytest.raises(LocalClusterError, match=r"node 1 is not ready after 1.5 s(.|\n)*node1.log"):
         asyncio.run(run())
 
 
@@ -166,9 +166,13 @@ def test_a_failed_node_is_reported_with_its_last_log_lines(tmp_path: Path) -> No
         ("kafka-consumer-groups --group g --reset-offsets --all-topics --to-latest --dry-run --execute", 1, "only one"),
         ("kafka-consumer-groups --group g --delete --topic t", 1, "use --delete-offsets"),
         ("topics create t --partitions 0", 2, "0 is invalid: use at least 1, or -1"),
-        ("groups list --state odd", 2, "'odd' is none of Empty, "),
-        ("groups list --type odd", 2, "'odd' is none of classic, consumer"),
-        ("groups reset-offsets g --all-topics --to-datetime soon", 2, "'soon' is not like 2026-11-23T12:00:00"),
+        ("groups list --state odd", 2, "'odd' is not one of Empty, "),
+        ("groups list --type odd", 2, "'odd' is not one of classic, consumer"),
+        (
+            "groups reset-offsets g --all-topics --to-datetime soon",
+            2,
+            "'soon' is not a time such as 2026-11-23T12:00:00",
+        ),
         ("health --address 127.0.0.1:1", 1, "127.0.0.1:1: connection refused; --address"),
     ],
 )

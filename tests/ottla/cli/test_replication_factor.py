@@ -69,7 +69,7 @@ def test_the_error_for_too_few_live_brokers_has_their_count() -> None:
         (2, 1, [1], []),
         (3, 1, [1, 1], ["configs --set default.replication.factor=3", "--replication-factor 3"]),
         (3, 1, [3], ["configs --set default.replication.factor=3"]),
-        (3, 3, [1, 3], ["fewer than 3 replicas: 1. `ottla topics reassign --replication-factor 3"]),
+        (3, 3, [1, 3], ["fewer than 3 replicas: 1. Run `ottla topics reassign --replication-factor 3"]),
         (2, 3, [1], []),
         (3, 3, [3, 4], []),
         (3, 2, [1], ["--replication-factor 2"]),

@@ -57,7 +57,7 @@ def test_the_commands_of_the_page_work(base_port: int) -> None:
     for answer in ("", "n\n"):
         refused = ottla("apply topics.toml", answer)
         assert (refused.code, "confirm with --yes" in refused.err) == (1, True)
-    assert "stays so until" in ottla("apply topics.toml --create-only").out
+    assert "to make these changes" in ottla("apply topics.toml --create-only").out
     assert follow("Change a topic", "console") == 3
     assert follow("Change a topic", "sh") == 0
 

@@ -29,7 +29,7 @@ def test_each_refusal_names_the_next_command(ottla: Ottla, cluster: LocalCluster
         assert ottla(f"{command}{' --yes' * ('elect' in command)}").code == 0
     gone = ottla("cluster unregister 3")
     assert (gone.code, gone.out) == (0, "node 3 is no longer in the cluster\n")
-    assert "1 replicas are still assigned to it" in gone.err
+    assert "1 replica is still assigned to it" in gone.err
     assert ottla("topics reassign --move-off 3 --wait").code == 0
     ottla("topics delete alone")
     brokers = ottla("cluster describe --json").facts["brokers"]

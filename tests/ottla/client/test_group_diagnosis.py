@@ -58,7 +58,10 @@ TABLE = {
         _group(_partition(12, 12)._replace(retries=RetrySummary(1, 0, is_outage=True))),
         [
             "1 record is waiting for a retry: `ottla retries list billing` says why.",
-            "Its handlers fail for many keys. This is treated as an outage: they pause, and attempts do not count.",
+            (
+                "Its handlers are failing for many keys. This is treated as an outage: they pause, and attempts do not "
+                "count."
+            ),
             "The group has no lag.",
         ],
     ),
@@ -78,9 +81,9 @@ TABLE = {
         _group(state="PreparingRebalance", members=(MEMBER, IDLE)),
         [
             (
-                "The group is rebalancing (for 90 s): it waits for every one of 2 members to rejoin. One "
-                "that does not poll blocks the others until its max.poll.interval.ms is over; one that "
-                "died, until its session.timeout.ms is over."
+                "The group is rebalancing (for 90 s): it is waiting for all 2 members to rejoin. A member "
+                "that does not poll blocks the others until its max.poll.interval.ms expires, and a dead member "
+                "blocks them until its session.timeout.ms expires."
             )
         ],
     ),
@@ -138,7 +141,8 @@ TABLE = {
         _group(_partition(5, 40, member=None)),
         [
             (
-                "No member reads orders-0, where 35 records wait: the group has committed offsets there, but is no "
+                "No member reads orders-0, where the lag is 35 records: the group has committed offsets there, but "
+                "is no "
                 "longer subscribed."
             )
         ],
@@ -156,7 +160,8 @@ TABLE = {
         _group(_partition(5, 40, age_s=600)),
         [
             (
-                "orders-0: the last commit is 10 min old although records wait: member c-1 at 10.0.0.7 is stuck at "
+                "orders-0: the last commit is 10 min old although records are waiting: member c-1 at 10.0.0.7 is "
+                "stuck at "
                 "offset 5, paused, or slow."
             )
         ],
@@ -165,7 +170,8 @@ TABLE = {
         _group(_partition(5, 40, age_s=500), _partition(9, 40, age_s=600, number=1)),
         [
             (
-                "orders-0, orders-1: the last commit is 10 min old although records wait: member c-1 at 10.0.0.7 is "
+                "orders-0, orders-1: the last commit is 10 min old although records are waiting: member c-1 at "
+                "10.0.0.7 is "
                 "stuck at offset 9 of orders-1, paused, or slow."
             )
         ],
@@ -177,7 +183,7 @@ TABLE = {
     "at the end": (_group(_partition(40, 40)), ["The group has no lag."]),
     "it reads": (
         _group(_partition(39, 40), _partition(40, 40, number=1)),
-        ["The group reads: 1 record waits in 1 partition."],
+        ["The group is consuming: 1 record is waiting in 1 partition."],
     ),
     "members without anything to read": (
         _group(),
@@ -202,7 +208,7 @@ def test_a_lag_that_grows_is_told_with_its_rates() -> None:
     before, after = _group(_partition(100, 200)), _later(_partition(150, 400))
     assert diagnose(after, before) == [
         (
-            "The lag of 250 records grows: 100 records per second arrive, 25 are committed. You can "
+            "The lag of 250 records is growing: 100 records per second arrive, 25 are committed. You can "
             "add members up to the number of partitions (1)."
         )
     ]
@@ -219,7 +225,7 @@ def test_a_sample_between_two_auto_commits_gives_no_verdict() -> None:
     before, after = _group(_partition(100, 200)), _later(_partition(100, 400), _partition(7, 7))
     assert diagnose(after, before) == [
         (
-            "300 records wait in 1 partition, 100 per second arrive, and nothing was committed within"
+            "300 records are waiting in 1 partition, 100 per second arrive, and nothing was committed within"
             " 2 s, but members commit only every 5 s by default. If --sample-s 10 shows no commit "
             "either, the members are processing their records, paused, or do not commit."
         )
@@ -231,7 +237,7 @@ def test_a_longer_sample_without_a_commit_reports_missing_commits() -> None:
     after = _group(_partition(100, 200), now_ms=NOW_MS + 10_000)
     assert diagnose(after, before) == [
         (
-            "100 records wait in 1 partition, 0 per second arrive, and nothing was committed within "
+            "100 records are waiting in 1 partition, 0 per second arrive, and nothing was committed within "
             "10 s: the members are processing their records, paused, or do not commit."
         )
     ]

@@ -88,5 +88,5 @@ def test_times() -> None:
 def test_topics_with_partitions() -> None:
     assert chosen("orders") == ("orders", None)
     assert chosen("orders:0,2") == ("orders", [0, 2])
-    with pytest.raises(ValueError, match="not like orders"):
+    with pytest.raises(ValueError, match="is invalid; write orders"):
         chosen("orders:a")

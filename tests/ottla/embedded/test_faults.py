@@ -166,7 +166,7 @@ def test_a_send_with_too_few_replicas_does_not_wait_forever(ottla_cluster: Clust
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     with (
         ottla_cluster.kill(1),
-        pytest.raises(TimedOutError, match=f"the in-sync replicas of {topic} have not acknowledged all 1 records"),
+        pytest.raises(TimedOutError, match=f"the in-sync replicas of {topic} have not acknowledged the 1 record"),
     ):
         ottla_cluster.send(topic, ["kept by two"], timeout=1)
 

@@ -68,7 +68,7 @@ def test_a_node_that_cannot_start_says_why(folder: Path) -> None:
     (folder / "node1.toml").write_text('"listeners" = "GRPC://127.0.0.1"\n', encoding="utf-8")
     up = local("up", "--dir", str(folder))
     assert up.returncode == 1
-    assert "node 1 ended while starting" in up.stderr
+    assert "node 1 exited during startup" in up.stderr
     assert "listeners" in up.stderr.partition("node1.log")[2]
 
 

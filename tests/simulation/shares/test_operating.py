@@ -103,7 +103,7 @@ async def test_describe_shows_start_offsets_lag_and_members(capsys: pytest.Captu
         ]
         assert [member["partitions"] for member in as_json(earlier, [])["members"]] == [1, 2, 1]
         (sentence,) = diagnose(earlier._replace(now_ms=earlier.now_ms + 120_000), earlier)
-        assert sentence.startswith("7 records wait in 1 partition, and none was acknowledged within 120 s")
+        assert sentence.startswith("7 records are waiting in 1 partition, and none was acknowledged within 120 s")
         assert not await first.acknowledge(ACCEPT, 2)
         (sentence,) = diagnose(await survey(admin, GROUP, earlier.now_ms + 1000), earlier)
         assert "catching up: the lag is 6 records, 1 per second are acknowledged" in sentence

@@ -6,6 +6,7 @@ from itertools import chain
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.services.admin import AdminService
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.replies import AlteredReassignment, LeadersElected, ReassignmentsAltered
@@ -123,7 +124,9 @@ class KafkaLeadership:
         count = len(known.partitions[index].target_replicas)
         if len(replicas) == count:
             return None
-        message = f"{topic}-{index} has {count} replicas, not {len(replicas)}, and the request forbids a change"
+        message = (
+            f"{topic}-{index} has {counted(count, 'replica')}, not {len(replicas)}, and the request forbids a change"
+        )
         return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, message)
 
     async def list_reassignments(

@@ -26,7 +26,7 @@ def test_the_leader_of_the_highest_term_reports_lag_and_contact() -> None:
 def test_without_a_majority_the_view_names_the_voters_to_start() -> None:
     view = describe_quorum(1, {1: state(1, Role.PRE_CANDIDATE, 2), 4: state(4, Role.FOLLOWER, 2)}, [])
     assert view.leader is None
-    assert "reaches 1 of 3 voters, but an election needs 2. Start node 2 or 3" in view.problem
+    assert "can reach 1 of 3 voters, but an election needs 2. Start node 2 or 3" in view.problem
 
 
 def test_an_election_has_the_first_cause_of_its_winner() -> None:

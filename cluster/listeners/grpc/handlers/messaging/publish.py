@@ -21,6 +21,7 @@ from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, Publi
 from ottla.cluster.security.caller import Caller
 from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.key_partition import partition_for_key
@@ -199,7 +200,8 @@ class PublishPacker:
         fixed = request.partition if request.HasField("partition") else None
         if fixed is not None and not 0 <= fixed < partitions:
             raise UnknownTopicError(
-                f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}"
+                f"{request.topic} has {counted(partitions, 'partition')}, numbered from 0; there is no partition "
+                f"{fixed}"
             )
         builders = self._topics.setdefault(request.topic, {})
         for position, record in enumerate(request.records, self._records):
