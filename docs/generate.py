@@ -32,6 +32,7 @@ TARGET = Path(__file__).parent / "reference/configuration.md"
 KAFKA = Path(__file__).parent / "reference/kafka.md"
 RIGHTS = Path(__file__).parent / "reference/required-rights.md"
 INDEX = Path(__file__).parent / "README.md"
+INDEX_BEGIN = "<!-- `make docs` generates the rest from site.toml -->\n"
 RIGHTS_BEGIN = "<!-- rights table -->"
 TABLE_BEGIN, TABLE_END = "<!-- api table -->", "<!-- end of the table -->"
 
@@ -280,7 +281,7 @@ def index_page() -> str:
     """Return docs/README.md, which shows the site's navigation to those who read the pages in the repository."""
     sections = tomllib.loads((INDEX.parent / "site.toml").read_text("utf-8"))["project"]["nav"]
     parts = [f"\n## {title}\n\n{_links(pages, '')}" for section in sections for title, pages in section.items()]
-    return "# Documentation\n" + "".join(parts)
+    return INDEX.read_text("utf-8").partition(INDEX_BEGIN)[0] + INDEX_BEGIN + "".join(parts)
 
 
 def _links(entries: Sequence[Mapping[str, Any]], indent: str) -> str:

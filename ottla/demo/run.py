@@ -114,7 +114,9 @@ async def _stream(cluster: LocalCluster, file: Path, content: Content, timeline:
     timeline.print_event(
         f"topic {TOPIC!r} has {NODES} replicas; node {watch.leader} is the leader (leader epoch {watch.epoch})"
     )
-    timeline.print_event(f"streaming {file}: {counted(content.records, 'record')}, {counted(content.size, 'byte')}")
+    timeline.print_event(
+        f"streaming {file.name}: {counted(content.records, 'record')}, {counted(content.size, 'byte')}"
+    )
     acks = Acks(kill_at=int(content.records * KILL_AT))
     async with (
         Producer(cluster.bootstrap, linger_ms=1) as producer,

@@ -25,10 +25,11 @@ OVERLOADED = re.compile(r"INCONCLUSIVE: .*host was overloaded")
 """The page allows this verdict, and no test may fail because its machine is busy."""
 
 
-def test_the_readme_has_the_same_commands() -> None:
+def test_the_readme_has_the_commands_of_this_page_and_of_the_grpc_guide() -> None:
     section = (ROOT / "README.md").read_text("utf-8").partition("## Quickstart")[2].partition("\n## ")[0]
     commands = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)).splitlines()
-    assert commands == [command for command, _ in STEPS]
+    grpc_calls = re.findall(r"(?m)^grpcurl .*", (ROOT / "docs/guides/grpc.md").read_text("utf-8"))
+    assert [command for command in commands if command not in grpc_calls] == [command for command, _ in STEPS]
 
 
 def test_the_commands_mean_the_same_in_powershell() -> None:

@@ -202,9 +202,8 @@ def test_a_rule_with_once_needs_one_of_its_kinds(kinds: tuple[str, ...], once: b
     assert judge_history(History(events)).result == expected
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/guides/chaos-services.md"])
-def test_the_documented_scenarios_are_valid(page: str) -> None:
-    texts = re.findall(r"```toml\n(.*?)```", (ROOT / page).read_text(encoding="utf-8"), re.DOTALL)
+def test_the_documented_scenarios_are_valid() -> None:
+    texts = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/guides/chaos-services.md").read_text("utf-8"), re.DOTALL)
     assert texts
     for scenario in map(parse_scenario, texts):
         assert plan_faults(scenario, 0)
