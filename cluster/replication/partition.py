@@ -337,8 +337,8 @@ class Partition:
             )
         if not self.start_offset <= offset <= self.log.log_end_offset:
             raise OffsetOutOfRangeError(
-                f"offset {offset} of {self.name} is outside {self.start_offset} (earliest) to "
-                f"{self.high_watermark} (latest)"
+                f"offset {offset} of {self.name} is out of range: the earliest offset is {self.start_offset} "
+                f"and the latest is {self.high_watermark}"
             )
         end_offset = self.last_stable_offset if only_stable else self.high_watermark
         if end_offset <= offset < self.high_watermark:

@@ -101,7 +101,8 @@ def check_replicas(draft: Draft, topic: str, replicas: Sequence[int], present: S
     unknown = [replica for replica in replicas if replica not in brokers]
     if unknown:
         raise InvalidReplicaAssignmentError(
-            f"the assignment {_listed(replicas)} of topic {topic!r} names brokers that are not registered: "
+            f"the assignment {_listed(replicas)} of topic {topic!r} names "
+            f"{'a broker that is' if len(unknown) == 1 else 'brokers that are'} not registered: "
             f"{_listed(unknown)}; registered brokers: {_listed(sorted(brokers))}"
         )
     hosts = draft.image.hosts()

@@ -173,7 +173,7 @@ def create_partitions(draft: Draft, request: CreatePartitions) -> ControllerResu
     added = request.total_count - len(existing)
     if added <= 0:
         raise InvalidPartitionsError(
-            f"topic {request.topic!r} currently has {counted(len(existing), 'partition')} and cannot be given "
+            f"topic {request.topic!r} already has {counted(len(existing), 'partition')}, and you asked for a total of "
             f"{request.total_count}: partitions can only be added"
         )
     replicas = _added_replicas(draft, request, existing, added)

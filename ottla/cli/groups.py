@@ -159,7 +159,7 @@ def delete(
 ) -> None:
     """Delete groups that have no members, along with their offsets and any retry logs without pending records.
 
-    If one of a group's topics is kept, the command says why.
+    If a group's retry log or dead-letter topic is not deleted, the command says why.
 
     Example: ottla groups delete billing
     """

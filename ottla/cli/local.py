@@ -73,7 +73,7 @@ def up(
     set_: Settings = None,
     secure: Secure = False,
     backup: Annotated[
-        bool, typer.Option("--backup", help="Back the cluster up to DIR/backup, unless it has an object store.")
+        bool, typer.Option("--backup", help="Write backups to DIR/backup, unless remote.storage.url is already set.")
     ] = False,
     topics: Annotated[
         Path | None,

@@ -141,9 +141,8 @@ async def _start_offsets(
     for partition in where:
         if not earliest[partition] <= start <= ends[partition]:
             raise ClientError(
-                f"offset {start} of {partition.topic}-{partition.partition} is outside "
-                f"{earliest[partition]} (earliest) to "
-                f"{ends[partition]} (latest)"
+                f"offset {start} of {partition.topic}-{partition.partition} is out of range: "
+                f"the earliest offset is {earliest[partition]} and the latest is {ends[partition]}"
             )
     return {partition: int(start) for partition in where}
 

@@ -21,7 +21,7 @@ def reassign(
         str,
         typer.Argument(
             metavar="[TOPIC]",
-            help="Optional with --move-off and --replication-factor. Default: all topics.",
+            help="The topic to move. With --move-off or --replication-factor, omit it to select all topics.",
             autocompletion=topic_names,
         ),
     ] = "",

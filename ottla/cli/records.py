@@ -163,10 +163,10 @@ def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, byte
         return None, line
     key, delimiter, value = line.partition(separator.encode())
     if not delimiter:
+        sent = f"The {counted(before, 'line before it was', 'lines before it were')}" if before else "Nothing was"
         common.fail(
-            f"line {before + 1}, {line[:60].decode(errors='replace')!r}, has no key separator {separator!r}. The "
-            f"{counted(before, 'line before it was', 'lines before it were')} sent. Omit --key-separator to send "
-            "records without keys"
+            f"line {before + 1}, {line[:60].decode(errors='replace')!r}, has no key separator {separator!r}. "
+            f"{sent} sent. Omit --key-separator to send records without keys"
         )
     return key, value
 

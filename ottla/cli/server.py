@@ -37,8 +37,10 @@ def server(
     (OTTLA_NODE_ID=1 is node.id=1), --set. After SIGTERM or Ctrl-C, the node waits until it is safe to stop (see
     safe.stop.timeout.ms), hands over leadership, and stops. Each further signal skips the current step.
 
-    With --nodes, node 2 gets the additional nodes 202, 203 and so on. Their ports increase in steps of node.port.step,
-    and their data is in log.dir/nodes. Example: ottla server --config node.toml --nodes auto
+    Use --nodes to run additional nodes on this host. Their ids are derived from node.id: if it is 2, they are 202, 203
+    and so on. Their ports increase in steps of node.port.step, and their data is in log.dir/nodes.
+
+    Example: ottla server --config node.toml --nodes auto
     """
     require_node_support()
     common.guarded(lambda: _run(config, set_ or [], nodes))

@@ -12,8 +12,8 @@ from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, human, p
 from ottla.common.wording import counted
 
 KEYS_MOVE = (
-    "With more partitions, many keys move to another one. Their old records stay, so consumers may get a key's records "
-    "out of order, and compaction keeps stale values."
+    "Adding partitions maps many keys to a different partition. Existing records are not moved, so consumers may get "
+    "a key's records out of order, and compaction keeps stale values."
 )
 
 app = typer.Typer(no_args_is_help=True, help="Create, show, change and delete topics.")

@@ -167,7 +167,7 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     behind = [name for name, partition in partitions if len(partition.isr) < len(partition.replicas)]
     problems += [f"there is no leader for {_name_list(names)} ({remedy})" for remedy, names in leaderless.items()]
     if behind:
-        problems.append(f"a replica is missing in {_name_list(behind)}")
+        problems.append(f"a replica is out of sync in {_name_list(behind)}")
     return problems
 
 

@@ -41,7 +41,7 @@ class DamageSurvey(NamedTuple):
         problems += [_being_repaired(node, damaged) for node, damaged in self.ranges if _place(damaged) not in named]
         problems += [f"node {node_id} cannot open a log: {error}; {REOPEN}" for node_id, error in self.unreadable_logs]
         if self.silent:
-            problems.append(f"{named_nodes(self.silent)} did not say whether the logs are intact")
+            problems.append(f"{named_nodes(self.silent)} did not respond to the check for damaged logs")
         return problems
 
 

@@ -28,7 +28,7 @@ def top(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Show health, problems, throughput, latency and lag, refreshed every second. --json prints them once."""
+    """Show health, problems, throughput, latency and lag, refreshed every second (or once, with --json)."""
     from ottla.cli.console.api_client import ConsoleApiClient
     from ottla.cli.console.top_screen import TopScreen
 

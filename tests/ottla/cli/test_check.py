@@ -66,7 +66,7 @@ def test_all_problems_are_listed_by_severity() -> None:
         "there is no leader for t-1 (waiting for node 2, which has all records)",
         "there is no leader for t-3 (every replica may lack records: waiting for node 2, which may have the most)",
         "there is no leader for t-4 (every replica may lack records: it needs `ottla topics elect --unclean`)",
-        "a replica is missing in t-0, t-1, t-3 and 1 more",
+        "a replica is out of sync in t-0, t-1, t-3 and 1 more",
     ]
     restarted = pb.Topic(name="t", partitions=[pb.Partition(leader_id=-1, replicas=[1, 2], elr=[1, 2])])
     assert (

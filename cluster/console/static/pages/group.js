@@ -83,7 +83,7 @@ function StuckMembers({ rows }) {
     <a class="nowrap" href=${nextRecord(row)}>offset ${row.committed_offset} of ${keyOf(row)}</a>`;
   return html`${named.map((own) => html`<p>Member ${nameOf(own[0].member)} at ${own[0].member.host} is stuck at ${own.map(place)}.</p>`)}
     ${others > 0 && html`<p>${plural(others, "other partition is", "other partitions are")} also stuck.</p>`}
-    <p class="hint">A member may still be processing a record, be paused, or fail to commit.</p>`;
+    <p class="hint">A member may be busy with a record, paused, or unable to commit.</p>`;
 }
 
 function Reasons({ diagnosis: { reasons, progress, is_measuring }, summary, rows }) {

@@ -26,7 +26,7 @@ const COLUMNS = [
   {
     key: "lag",
     label: "Lag",
-    hint: "Records after the committed offsets, or that a share group has not completed",
+    hint: "Records after the committed offsets. For a share group, records that it has not completed",
     numeric: true,
     width: "110px",
     cell: (row) => html`<span class="muted" title=${row.trend}>${row.lag > 0 && ARROWS[row.trend]}</span> ${atLeast(number(row.lag), row.unknown_lags)}`,
@@ -40,7 +40,8 @@ const COLUMNS = [
 function StuckGroups({ groups }) {
   const stuck = groups.filter((each) => toneOf(each) === "critical");
   if (!stuck.length) return null;
-  return html`<${Notice} tone="critical" title="${plural(stuck.length, "group has", "groups have")} members but no progress.">
+  return html`<${Notice} tone="critical"
+    title="${plural(stuck.length, "group is", "groups are")} not making progress despite having members.">
     Find out why: ${stuck.slice(0, NAMES_MAX).map((each, index) => html`${index > 0 && ", "}${link(each)}`)}
     ${stuck.length > NAMES_MAX && ` and ${number(stuck.length - NAMES_MAX)} more`}
   <//>`;

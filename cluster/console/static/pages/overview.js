@@ -92,7 +92,7 @@ function Charts({ history, overview }) {
       ${chart("Connections", compact, { "All nodes": "connections" }, { floor: 5 })}
       ${chart("Disk used", percent, { "Fullest node": "disk_used" }, { floor: 0.92 })}
     </div>
-    <${MissingNodes} nodes=${history.missing_nodes}>Each node keeps its own samples, so the charts show only the others.<//>`;
+    <${MissingNodes} nodes=${history.missing_nodes}>The charts include only the nodes that respond.<//>`;
 }
 
 function Lists({ overview }) {

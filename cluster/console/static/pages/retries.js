@@ -121,7 +121,8 @@ function OfGroup({ group }) {
         <${parts.Coverage} coverage=${coverage} command="ottla retries list ${parts.shellWord(group)}" />
         ${rows.some((each) => each.state === "outage") &&
         html`<${Notice} tone="critical" title="The handler is failing for many keys.">
-          The app treats this as an outage: it tries one record at a time, and attempts do not count.
+          The app treats this as an outage: it tries one record at a time, and these attempts do not count
+          towards the retry limit.
         <//>`}
         ${rows.length < matching && html`<p class="muted">These are the ${number(rows.length)} of ${number(matching)} keys that have waited longest.</p>`}
         <${Card} flush>

@@ -77,7 +77,7 @@ def _topic_or_error(image: MetadataImage, name: str, *, certain: bool) -> pb.Top
         return _topic(image, topic)
     error = (
         UnknownTopicError(
-            f"there is no topic {name!r}: `ottla topics create {name}` creates it, `ottla topics list` shows all"
+            f"there is no topic {name!r}: create it with `ottla topics create {name}`, or check `ottla topics list`"
         )
         if certain
         else UnknownTopicOrPartitionError(f"this node does not know the topic {name!r}, and no controller is available")

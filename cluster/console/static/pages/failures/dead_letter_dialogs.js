@@ -74,7 +74,7 @@ function Content({ detail: { row, record, traceback, earlier_of_key }, children 
     ${earlier_of_key > 0 && row.status === "waiting" &&
     html`<${Notice} tone="warning">
       This key has ${plural(earlier_of_key, "older dead letter")}. To keep their order, redrive${" "}
-      ${row.key.format === "text" ? html`<a href=${ofKey}>all of this key</a>` : "those first"}.
+      ${row.key.format === "text" ? html`<a href=${ofKey}>all dead letters with this key</a>` : "those first"}.
     <//>`}
     ${children}
     <${RecordDetails} record=${record} />

@@ -78,7 +78,8 @@ export function Coverage({ coverage: { unread, skipped, problems }, command }) {
   return html`${unread > 0 && html`<${Notice} role="status">This list is not complete yet: ${plural(unread, "record")} must still be read.<//>`}
     ${skipped > 0 &&
     html`<${Notice} tone="warning" command=${command}>
-      This list leaves out ${plural(skipped, "record")} of a log that is too long for the console. Actions on all matching records still include them.
+      The log is too long for the console, so this list leaves out ${plural(skipped, "record")}.
+      Actions on all matching records still include them.
     <//>`}
     ${problems.length > 0 &&
     html`<${Notice} tone="warning" title="This list is not complete.">

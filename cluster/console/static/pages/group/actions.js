@@ -95,7 +95,8 @@ export function DeleteGroup({ group, diagnosis: { members }, onClose }) {
   }
   return html`<${FormDialog} title="Delete ${group}" submit="Delete the group" danger confirmName=${group} disabled=${members.length > 0}
     onSubmit=${remove} onClose=${onClose}>
-    <p>This permanently deletes the group with its committed offsets. Its retry logs and dead letters are separate topics, and are kept.</p>
+    <p>This permanently deletes the group, its committed offsets and any retry logs without pending records.
+      Its dead letters are kept.</p>
     <${HasMembers} members=${members} />
   <//>`;
 }

@@ -12,7 +12,8 @@ export function AddPartitions({ topic, count, onClose }) {
     toast(`Topic ${topic} now has ${total} partitions.`);
   }
   return html`<${FormDialog} title="Add partitions" submit="Add" onSubmit=${add} onClose=${onClose}>
-    <p>Most keys then belong to another partition, so new records of a key can be read before its older ones. Partitions cannot be removed.</p>
+    <p>Adding partitions maps many keys to a different partition, so consumers may get a key's new records
+      before its older ones. Partitions cannot be removed.</p>
     <${Field} label="New number of partitions" name="total" type="number" min=${count + 1} required hint="The topic has ${count}." />
   <//>`;
 }
