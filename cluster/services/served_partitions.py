@@ -109,7 +109,8 @@ class ServedPartitions:
         """
         if not self._lease.holds:
             raise NotLeaderOrFollowerError(
-                f"node {self._node_id} has an expired lease: another node may lead {topic}-{index} by now"
+                f"node {self._node_id} has an expired lease, so it cannot serve {topic}-{index} until it reaches the "
+                "controller. If this persists, check that a majority of the voters are up: `ottla quorum describe`"
             )
         topic_image = self._metadata.image.topics_by_name.get(topic)
         if topic_image is None:

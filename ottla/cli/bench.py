@@ -23,7 +23,7 @@ app = typer.Typer(
 TopicOption = Annotated[
     str, typer.Option("--topic", help="The topic to use. Default: a new topic with 3 replicas, deleted afterwards.")
 ]
-Records = Annotated[int, typer.Option("--records", "-n")]
+Records = Annotated[int, typer.Option("--records", "-n", help="The number of records.")]
 Size = Annotated[int, typer.Option("--size", help="Size of a record's value, in bytes.")]
 Partitions = Annotated[int, typer.Option("--partitions", help="The number of partitions of a new topic.")]
 Replicas = Annotated[int, typer.Option("--replication-factor", help="The replication factor of a new topic.")]
@@ -44,7 +44,7 @@ def produce(
     size: Size = 1024,
     partitions: Partitions = 3,
     replication_factor: Replicas = 3,
-    compression: Annotated[Codec, typer.Option("--compression", "-z")] = Codec.NONE,
+    compression: Annotated[Codec, typer.Option("--compression", "-z", help="How to compress batches.")] = Codec.NONE,
     linger_ms: Annotated[float, typer.Option(help="How long the producer waits to fill a batch.")] = 5,
     topic: TopicOption = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
@@ -95,7 +95,7 @@ def consume(
 @app.command()
 def latency(
     rate: Rate = 200,
-    seconds: Annotated[float, typer.Option()] = 10,
+    seconds: Annotated[float, typer.Option(help="How long to measure.")] = 10,
     size: Size = 100,
     replication_factor: Replicas = 3,
     sdk: Annotated[bool, typer.Option("--sdk", help="Use the SDK's producer instead of unary calls.")] = False,

@@ -245,7 +245,7 @@ def remove(node: Node, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, j
 @quorum_app.command()
 def transfer(
     node: Annotated[
-        int, typer.Argument(metavar="[NODE]", help="The new leader. Default: the voter with the most complete log.")
+        int, typer.Argument(metavar="NODE", help="The new leader. Default: the voter with the most complete log.")
     ] = -1,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,

@@ -18,7 +18,7 @@ def elect(
     partition: Annotated[
         list[str] | None,
         typer.Argument(
-            metavar="[TOPIC[:PARTITION]]...",
+            metavar="TOPIC[:PARTITION]",
             help="Default: every partition that needs an election.",
             autocompletion=topic_names,
         ),

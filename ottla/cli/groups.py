@@ -15,7 +15,7 @@ from ottla.cli.terminal import as_line, echo
 app = typer.Typer(no_args_is_help=True, help="Show consumer and share groups, and change their offsets.")
 
 Groups = Annotated[
-    list[str] | None, typer.Argument(metavar="[GROUP]...", help="Or use --all-groups.", autocompletion=group_names)
+    list[str] | None, typer.Argument(metavar="GROUP", help="Or use --all-groups.", autocompletion=group_names)
 ]
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All groups.")]
 STABLE = "Stable"

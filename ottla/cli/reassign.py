@@ -20,12 +20,12 @@ def reassign(
     topic: Annotated[
         str,
         typer.Argument(
-            metavar="[TOPIC]",
+            metavar="TOPIC",
             help="The topic to move. With --move-off or --replication-factor, omit it to select all topics.",
             autocompletion=topic_names,
         ),
     ] = "",
-    partition: Annotated[int | None, typer.Option("--partition", "-p", min=0)] = None,
+    partition: Annotated[int | None, typer.Option("--partition", "-p", min=0, help="The partition to move.")] = None,
     replicas: Annotated[
         str, typer.Option("--replicas", metavar="4,2,3", help="The new replicas, with the preferred leader first.")
     ] = "",

@@ -83,7 +83,7 @@ def produce(
         list[str] | None,
         typer.Option("--header", "-H", metavar="KEY=VALUE", help="A header for every record. Can be repeated."),
     ] = None,
-    compression: Annotated[Codec, typer.Option("--compression", "-z")] = Codec.NONE,
+    compression: Annotated[Codec, typer.Option("--compression", "-z", help="How to compress batches.")] = Codec.NONE,
     tombstones: Tombstones = False,
     acks: Annotated[str, typer.Option(help="Which replicas must acknowledge a record: all, leader or none.")] = "all",
     max_block: Annotated[float, typer.Option(help="How many seconds to wait for the topic's metadata.")] = 5.0,

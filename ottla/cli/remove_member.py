@@ -11,8 +11,7 @@ from ottla.cli.completion import Group
 def remove_member(
     group: Group,
     member: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[MEMBER]...", help="The member id from `ottla groups describe --members`."),
+        list[str] | None, typer.Argument(metavar="MEMBER", help="The member id from `ottla groups describe --members`.")
     ] = None,
     instance: Annotated[
         list[str] | None, typer.Option("--instance", help="The group.instance.id of a static member. Can be repeated.")

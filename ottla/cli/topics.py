@@ -141,7 +141,7 @@ def list_(
 @app.command()
 def describe(
     topic: Annotated[
-        list[str] | None, typer.Argument(metavar="[TOPIC]...", help="Default: all.", autocompletion=topic_names)
+        list[str] | None, typer.Argument(metavar="TOPIC", help="Default: all.", autocompletion=topic_names)
     ] = None,
     under_replicated: Annotated[bool, typer.Option(help="Only partitions with out-of-sync replicas.")] = False,
     unavailable: Annotated[bool, typer.Option(help="Only partitions without a leader.")] = False,
@@ -268,7 +268,7 @@ def configs(
 
 @app.command()
 def delete(
-    topic: Annotated[list[str], typer.Argument(metavar="TOPIC...", autocompletion=topic_names)],
+    topic: Annotated[list[str], typer.Argument(metavar="TOPIC", autocompletion=topic_names)],
     if_exists: Annotated[bool, typer.Option(help="Succeed if the topic does not exist.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.tracked import ROOT
 
-pytestmark = pytest.mark.level("ci")
+pytestmark = pytest.mark.level("nightly")
 
 
 def _events(output: str) -> set[str]:

@@ -33,7 +33,7 @@ app = typer.Typer(
 Number = Annotated[int, typer.Argument(metavar="NUMBER", help="The number from `ottla dead-letters list`.", min=0)]
 Numbers = Annotated[
     list[int] | None,
-    typer.Argument(metavar="[NUMBER]...", help="Default: all open dead letters that match the options.", min=0),
+    typer.Argument(metavar="NUMBER", help="Default: all open dead letters that match the options.", min=0),
 ]
 Topic = Annotated[str, typer.Option("--topic", help="Only records of this topic.", autocompletion=topic_names)]
 Key = Annotated[str, typer.Option("--key", help="Only records with this key.")]

@@ -24,8 +24,7 @@ app = typer.Typer(
 
 Number = Annotated[int, typer.Argument(metavar="NUMBER", help="The offset from `ottla retries list`.", min=0)]
 Numbers = Annotated[
-    list[int] | None,
-    typer.Argument(metavar="[NUMBER]...", help="Default: the first waiting record of each key.", min=0),
+    list[int] | None, typer.Argument(metavar="NUMBER", help="Default: the first waiting record of each key.", min=0)
 ]
 Topic = Annotated[str, typer.Option("--topic", help="Only records of this topic.", autocompletion=topic_names)]
 Partition = Annotated[int, typer.Option("--partition", help="Only records of this partition.")]

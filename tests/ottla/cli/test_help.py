@@ -26,6 +26,7 @@ def test_help_fits_80_columns_and_cuts_nothing(line: str) -> None:
     done = CliRunner().invoke(app, f"{line} --help", env={"COLUMNS": "80"})
     assert done.exit_code == 0
     assert not [row for row in done.stdout.splitlines() if len(row) > 80 or re.search(r"…|<bool|\\\[|\w-$", row)]
+    assert not re.search(r"\[\[|\.{3}[]}]\.{3}", done.stdout.splitlines()[0]), "typer adds brackets and dots itself"
     command = COMMANDS[line]
     shown = [parameter for parameter in command.params if not parameter.hidden]
     expected = [option for parameter in shown for option in parameter.opts if option.startswith("-")]
