@@ -13,7 +13,11 @@ async function consume(groupId, offset) {
   if (offset) consumer.on(consumer.events.GROUP_JOIN, () => consumer.seek({ topic, partition: 0, offset }));
   consumer.on(consumer.events.CRASH, ({ payload }) => report({ error: String(payload.error) }));
   await consumer.subscribe({ topic, fromBeginning: true });
-  await consumer.run({ eachMessage: async ({ message }) => report({ offset: +message.offset, value: `${message.value}` }) });
+  await consumer.run({
+    // With autoCommit, `seek` commits the offset, and races with the other brokers' fetchers, which look it up meanwhile.
+    autoCommit: !offset,
+    eachMessage: async ({ message }) => report({ offset: +message.offset, value: `${message.value}` }),
+  });
 }
 
 async function serve(client, handle) {
