@@ -463,9 +463,11 @@ class _PartialFetch:
         """Whether there is enough data, or a result that the client must get now."""
         # Waiting for more than the limits allow would always time out.
         min_bytes = min(min_bytes, self._max_bytes, self._room_bytes())
-        if self._total_bytes >= min_bytes or self._disk_reads > 0 or any(result.urgent for result in self.results):
+        if self._total_bytes >= min_bytes or any(result.urgent for result in self.results):
             return True
-        return self._total_bytes > 0 and sum(map(self._available_bytes, range(len(self.results)))) >= min_bytes
+        if not self._total_bytes:
+            return False
+        return self._disk_reads > 0 or sum(map(self._available_bytes, range(len(self.results)))) >= min_bytes
 
     def _available_bytes(self, index: int) -> int:
         """A read that has left records behind counts as full, as in Kafka: it would not grow by waiting."""

@@ -18,13 +18,14 @@ from ottla.cluster.services.send_budget import PRINCIPAL_FACTOR, SMALL_BYTES, Se
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache
+from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
 from ottla.records.batch import batch_without_records, iter_headers
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.log_config import LogConfig
 from ottla.wire.codec import decode
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from tests.cluster.replication.replicas import append, lead, replica
+from tests.cluster.replication.replicas import append, disk, lead, replica
 from tests.storage.batches import NOW_MS, batch
 from tests.support.callers import ANYBODY
 from tests.support.clocks import LoopSetClock
@@ -70,9 +71,9 @@ class Broker:
         return SimpleNamespace(batches=batches, size=sum(map(len, records)), muted_s=muted_s[-1])
 
 
-def compacted(layout: str, segment_bytes: int = 200) -> Partition:
+def compacted(layout: str, segment_bytes: int = 200, on: SimDisk | None = None) -> Partition:
     """A leader with one batch for each character: R has a record, and a dot has none."""
-    partition = replica(1)
+    partition = replica(1, on=on)
     partition.log.reconfigure(LogConfig(segment_bytes=segment_bytes))
     for offset, kind in enumerate(layout):
         data = batch(base_offset=offset, leader_epoch=0) if kind == "R" else batch_without_records(offset, 0)
@@ -98,8 +99,12 @@ def test_an_empty_batch_is_sent_only_to_reach_the_end(layout: str, segment_bytes
     assert simulate(run()) == records + [(len(layout) - 1, 0)] * layout.endswith(".")
 
 
-async def test_a_fetch_of_empty_batches_waits_for_a_record() -> None:
-    partition = compacted("R.....", MIB)
+@pytest.mark.parametrize("is_cached", [True, False])
+async def test_a_fetch_of_empty_batches_waits_for_a_record(is_cached: bool) -> None:
+    leader_disk = disk()
+    partition = compacted("R.....", MIB, leader_disk)
+    if not is_cached:
+        leader_disk.evict(0.01)
     asyncio.get_running_loop().call_later(1, append, partition, b"new")
     assert (await Broker(partition).fetch((0, 1), wait_ms=5000)).batches == [[(6, 1)]]
 
