@@ -282,7 +282,7 @@ def test_a_stuck_group_stands_out_and_leads_to_its_record(cluster: LocalCluster,
     tab.check_page()
     page.locator(".notice").get_by_role("link", name="shipping").click()
     notice = page.locator(".notice", has_text="This group is stuck")
-    expect(notice).to_contain_text("past offset 1 of parcels-0")
+    expect(notice).to_contain_text("stuck at offset 1 of parcels-0")
     expect(notice.locator("p")).to_have_count(2)
     expect(rows(page, "Members")).to_contain_text("parcels 0")
     tab.check_page()
