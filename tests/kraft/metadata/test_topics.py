@@ -192,7 +192,7 @@ def test_partitions_can_be_added_with_given_replicas() -> None:
     ("request_", "error", "words"),
     [
         (CreatePartitions(topic="u", total_count=2), UnknownTopicError, "no topic 'u'"),
-        (CreatePartitions(topic="t", total_count=1), InvalidPartitionsError, "has 1 partition and"),
+        (CreatePartitions(topic="t", total_count=1), InvalidPartitionsError, "has 1 partition, and"),
         (CreatePartitions(topic="t", total_count=0), InvalidPartitionsError, "only be added"),
         (
             CreatePartitions(topic="t", total_count=3, assignments=((1, 2),)),
