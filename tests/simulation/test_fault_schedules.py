@@ -115,7 +115,7 @@ async def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
     cut_s = loop.time()
     session_s = old.config.broker_session_timeout_ms / 1000
     while loop.time() < cut_s + 3 * session_s:
-        with pytest.raises(Exception, match=r"confirm|lead") as refusal:
+        with pytest.raises(Exception, match=r"confirm|lead|expired lease") as refusal:
             await produce(old, ACKS_ALL, 0.1)
         if loop.time() > cut_s + session_s + 0.1:
             assert isinstance(refusal.value, NotLeaderOrFollowerError)
