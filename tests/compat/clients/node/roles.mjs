@@ -11,7 +11,10 @@ const report = (fields) => console.log(JSON.stringify(fields));
 async function consume(groupId, offset) {
   const consumer = kafka.consumer({ groupId });
   if (offset) consumer.on(consumer.events.GROUP_JOIN, () => consumer.seek({ topic, partition: 0, offset }));
-  consumer.on(consumer.events.CRASH, ({ payload }) => report({ error: String(payload.error) }));
+  consumer.on(consumer.events.CRASH, ({ payload: { error } }) => {
+    // A reader may be the first group of its cluster. kafkajs then restarts until the coordinator has loaded.
+    if (!(offset && error.type === "GROUP_LOAD_IN_PROGRESS")) report({ error: String(error) });
+  });
   await consumer.subscribe({ topic, fromBeginning: true });
   await consumer.run({
     // With autoCommit, `seek` commits the offset, and races with the other brokers' fetchers, which look it up meanwhile.
