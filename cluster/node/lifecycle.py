@@ -119,5 +119,5 @@ class Lifecycle:
         log.info("stopping: leaderships move first")
         broker.lease.leave()
         if not await broker.lease.released(timeout_s):
-            log.warning("stopping although leaderships have not moved")
+            log.warning("timed out while moving partition leaderships to other nodes; stopping anyway")
         await broker.quorum_port.hand_over()

@@ -13,6 +13,7 @@ import msgspec
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.scenario import ChaosScenario, Ending, FaultMoment
+from ottla.common.wording import named_nodes
 
 ERROR_MAX = 200
 """The length of an error message in the history."""
@@ -326,8 +327,7 @@ class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
         if self.instances:
             return f"{self.kind} on {', '.join(self.instances)} at {self.start:.1f} s"
         role = "" if self.role.startswith(("any", "all", "node")) else f" ({self.role.replace(':', ' of partition ')})"
-        nodes = f"node{'s' * (len(self.nodes) > 1)} {', '.join(map(str, self.nodes))}"
-        return f"{'lasting ' * self.lasting}{self.kind} on {nodes}{role} at {self.start:.1f} s"
+        return f"{'lasting ' * self.lasting}{self.kind} on {named_nodes(self.nodes)}{role} at {self.start:.1f} s"
 
 
 class PartitionObserved(HistoryEvent, frozen=True, tag="partition"):

@@ -87,7 +87,7 @@ class ForkedHosts:
         """Press Ctrl-C, which reaches the whole process group."""
         os.killpg(self.parents[host].pid, signal.SIGINT)
         assert self.exit_code(host) == 0, self.log(host)
-        assert not re.search("without permission|have not moved", self.log(host)), self.log(host)
+        assert not re.search("without permission|timed out while moving", self.log(host)), self.log(host)
 
     def error(self, host: int) -> str:
         """Wait until the host has failed, and return its only error."""
