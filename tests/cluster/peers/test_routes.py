@@ -67,7 +67,7 @@ def test_a_refused_connection_ends_the_routes_to_and_through_a_node_at_once() ->
 def test_a_node_does_not_learn_its_own_route_from_another() -> None:
     nodes = Nodes(3)
     nodes.ping([(0, 1), (1, 2)])
-    for _ in range(5):
-        nodes.ping([(1, 0)], 1000)
-        assert nodes.route(1, 2) == DIRECT
+    # Node 1 loses its link to node 2, while node 0 still offers the route through node 1.
+    nodes.ping([(1, 0)], FRESH_MS)
+    assert nodes.tables[1].offers([2], nodes.now_ms) == {}
     assert nodes.route(0, 2) == DIRECT
