@@ -1,5 +1,6 @@
 """Lookup of single records by offset."""
 
+import asyncio
 from collections import OrderedDict
 
 from ottla.records.record import Record
@@ -22,13 +23,19 @@ class RecordLookup:
         self._partition = partition
         self._cache: OrderedDict[int, Record] = OrderedDict()
         self._bytes = 0
+        self._read_lock = asyncio.Lock()
 
     async def record(self, offset: int) -> Record:
         """Return the record at an offset. Raises RecordGoneError."""
-        cached = self._cache.get(offset)
-        if cached is not None:
-            self._cache.move_to_end(offset)
-            return cached
+        if offset not in self._cache:
+            # Hundreds of records may be due at once, and the read for the first one returns most of the others.
+            async with self._read_lock:
+                if offset not in self._cache:
+                    return await self._read(offset)
+        self._cache.move_to_end(offset)
+        return self._cache[offset]
+
+    async def _read(self, offset: int) -> Record:
         records = await self._logs.read(self._topic, self._partition, offset, READ_BYTES)
         if not records or records[0].offset != offset:
             raise RecordGoneError(f"{self._topic}-{self._partition} has no record at offset {offset} any more")
