@@ -1,9 +1,9 @@
 """A group whose clients pull records. The coordinator is its only member and leases the records to the clients."""
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from heapq import heapify, heappop, heappush
+from typing import NamedTuple
 
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
@@ -17,10 +17,6 @@ IDLE_S = 30.0
 """After this time without a pull, the group's partitions are released."""
 WAITING_MAX = 10_000
 """Pulls of a group that may wait at a time."""
-RECENT_RESPONSES_MAX = 10_000
-"""The number of recent answers whose records can be returned by `pull_id`."""
-
-
 TOO_LARGE_MAX = 8
 """Records that may wait for a client with a sufficient size limit. Others are redelivered later."""
 TOO_LARGE_AGAIN_MS = 60_000
@@ -45,6 +41,12 @@ class NotReadYetError(OttlaError):
         super().__init__(f"not all partitions of group {group} could be read yet: try again")
 
 
+class _Lease(NamedTuple):
+    pull_id: str
+    duration_s: float
+    deadline_s: float
+
+
 class PulledGroup:
     """Leases a consumer's records to clients, and redelivers those that are not acknowledged before their deadline."""
 
@@ -54,11 +56,12 @@ class PulledGroup:
         self._consumer = consumer
         self._lock = asyncio.Lock()
         self._deadlines: list[tuple[float, str]] = []
-        self._leased: dict[str, tuple[float, float]] = {}
-        """The end and the duration of each lease, by ack id."""
+        self._leased: dict[str, _Lease] = {}
+        """By ack id."""
+        self._leased_by_pull: dict[str, dict[str, None]] = {}
+        """The ack ids of each pull that are still leased, in the order of their delivery."""
         self._too_large: dict[str, DeliveredRecord] = {}
         self._timeouts: dict[str, asyncio.Timeout] = {}
-        self._recent_responses: OrderedDict[str, Sequence[str]] = OrderedDict()
         self._waiting = 0
         self._pending_acks: dict[str, asyncio.Future[bool]] = {}
         self._may_have_records = asyncio.Event()
@@ -111,10 +114,7 @@ class PulledGroup:
                 del self._timeouts[pull_id]
             self._used_s = loop.time()
         for record in records:
-            self._lease(record.ack_id, deadline_s)
-        self._recent_responses[pull_id] = [record.ack_id for record in records]
-        if len(self._recent_responses) > RECENT_RESPONSES_MAX:
-            self._recent_responses.popitem(last=False)
+            self._lease(record.ack_id, pull_id, deadline_s)
         return records
 
     def _require_exhausted(self) -> None:
@@ -156,19 +156,31 @@ class PulledGroup:
         limit = self._timeouts.pop(pull_id, None)
         if limit is not None and not limit.expired():
             limit.reschedule(asyncio.get_running_loop().time())
-        for ack_id in (*self._recent_responses.pop(pull_id, ()), *ack_ids):
-            if self._leased.pop(ack_id, None) is not None:
+        for ack_id in (*self._leased_by_pull.get(pull_id, ()), *ack_ids):
+            if self._end_lease(ack_id):
                 self._consumer.records.return_unprocessed(ack_id)
 
-    def _lease(self, ack_id: str, for_s: float) -> None:
-        until_s = asyncio.get_running_loop().time() + for_s
-        self._leased[ack_id] = until_s, for_s
-        heappush(self._deadlines, (until_s, ack_id))
+    def _lease(self, ack_id: str, pull_id: str, duration_s: float) -> None:
+        deadline_s = asyncio.get_running_loop().time() + duration_s
+        self._leased[ack_id] = _Lease(pull_id, duration_s, deadline_s)
+        self._leased_by_pull.setdefault(pull_id, {})[ack_id] = None
+        heappush(self._deadlines, (deadline_s, ack_id))
         if len(self._deadlines) > 2 * len(self._leased):
             # Most entries belong to settled or renewed leases, and their deadlines may be hours away.
-            self._deadlines = [(deadline_s, leased_id) for leased_id, (deadline_s, _) in self._leased.items()]
+            self._deadlines = [(lease.deadline_s, leased_id) for leased_id, lease in self._leased.items()]
             heapify(self._deadlines)
         self._consumer.changed.set()
+
+    def _end_lease(self, ack_id: str) -> bool:
+        """Forget a record's lease, and return whether it had one."""
+        lease = self._leased.pop(ack_id, None)
+        if lease is None:
+            return False
+        ack_ids = self._leased_by_pull[lease.pull_id]
+        del ack_ids[ack_id]
+        if not ack_ids:
+            del self._leased_by_pull[lease.pull_id]
+        return True
 
     async def acknowledge(self, ack_ids: Iterable[str]) -> Sequence[str]:
         """Acknowledge records and wait until that is committed.
@@ -179,7 +191,7 @@ class PulledGroup:
         self._consumer.records.acknowledge(unique_ids)
         loop = asyncio.get_running_loop()
         for ack_id in unique_ids:
-            self._leased.pop(ack_id, None)
+            self._end_lease(ack_id)
             if ack_id not in self._pending_acks:
                 self._pending_acks[ack_id] = loop.create_future()
         futures = [self._pending_acks[ack_id] for ack_id in unique_ids]
@@ -189,7 +201,7 @@ class PulledGroup:
 
     def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
         """Redeliver a record after `after_ms`, or never with `reject`."""
-        self._leased.pop(ack_id, None)
+        self._end_lease(ack_id)
         self._consumer.records.nack(ack_id, after_ms, reject=reject)
 
     def extend(self, ack_ids: Iterable[str]) -> Sequence[str]:
@@ -200,7 +212,7 @@ class PulledGroup:
             if lease is None:
                 lost.append(ack_id)
             else:
-                self._lease(ack_id, lease[1])
+                self._lease(ack_id, lease.pull_id, lease.duration_s)
         return lost
 
     async def run_until_idle(self) -> None:
@@ -259,8 +271,8 @@ class PulledGroup:
     def _expire_leases(self, now_s: float) -> None:
         """Redeliver records whose lease has expired."""
         while self._deadlines and self._deadlines[0][0] <= now_s:
-            until_s, ack_id = heappop(self._deadlines)
+            deadline_s, ack_id = heappop(self._deadlines)
             lease = self._leased.get(ack_id)
-            if lease is not None and lease[0] == until_s:
-                del self._leased[ack_id]
+            if lease is not None and lease.deadline_s == deadline_s:
+                self._end_lease(ack_id)
                 self._consumer.records.nack(ack_id, 0, reject=False)

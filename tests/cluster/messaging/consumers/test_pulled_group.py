@@ -1,8 +1,10 @@
 """A group that clients pull from, without its consumer."""
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
+from weakref import WeakSet
 
 import pytest
 
@@ -97,3 +99,34 @@ async def test_a_disconnect_ends_the_wait_of_a_repeated_pull() -> None:
             await asyncio.sleep(1)
         group.return_unprocessed("repeated")
     assert loop.time() - began_s == pytest.approx(2)
+
+
+class AckId(str):
+    """Unlike a plain string, this allows weak references."""
+
+    __slots__ = ("__weakref__",)
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("ending", ["ack", "nack", "return", "deadline"])
+async def test_a_busy_group_does_not_keep_the_ids_of_ended_leases(ending: str) -> None:
+    consumer = mock_consumer()
+    consumer.commits.take_outcomes.return_value = [f"{number}" for number in range(20)], []
+    group, ack_ids = PulledGroup(consumer, Mock()), WeakSet[AckId]()
+    running = asyncio.get_running_loop().create_task(group.run_until_idle())
+    for number in range(20):
+        ack_ids.add(ack_id := AckId(number))
+        consumer.take_records.return_value = [SimpleNamespace(ack_id=ack_id, size=1)]
+        await group.pull(f"pull {number}", 1, 1, 1.0, 10.0)
+        match ending:
+            case "ack":
+                await group.acknowledge([ack_id])
+            case "nack":
+                group.nack(ack_id, 0, reject=False)
+            case "return":
+                group.return_unprocessed("", [ack_id])
+            case "deadline":
+                await asyncio.sleep(11)
+    running.cancel()
+    consumer.reset_mock()
+    assert len(ack_ids) <= 2, "only the heap of deadlines may have stale entries"
