@@ -8,18 +8,22 @@ from pathlib import Path
 
 import pytest
 
+from ottla import __version__
 from tests.support.tracked import ROOT
 
 FOLDER = ROOT / "tests/integration/upgrade"
 RELEASES: dict[str, str] = tomllib.loads((FOLDER / "releases.toml").read_text(encoding="utf-8"))
+LATEST_RELEASE = list(RELEASES)[-1]
+PREVIOUS_RELEASE = next(release for release in reversed(RELEASES) if release != __version__)
+"""This differs from LATEST_RELEASE until the version is raised after a release."""
 Program = dict[str, str]
 """The environment in which Python imports one version of Ottla."""
 
 
-@pytest.fixture
-def old(tmp_path: Path) -> Program:
-    """The previous release."""
-    return install_release(list(RELEASES)[-1], tmp_path)
+@pytest.fixture(params=sorted({PREVIOUS_RELEASE, LATEST_RELEASE}))
+def old(request: pytest.FixtureRequest, tmp_path: Path) -> Program:
+    """Each release from which a rolling upgrade to this code must work."""
+    return install_release(request.param, tmp_path)
 
 
 def install_release(release: str, folder: Path) -> Program:
