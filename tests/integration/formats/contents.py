@@ -17,7 +17,7 @@ SESSION_MS = "50000"
 
 SETTINGS = {"log.retention.ms": "-1", "offsets.retention.minutes": str(2**31 - 1)}
 """Nodes need these settings, because the day of the recording will be long ago."""
-METADATA_LEVELS = {"0.1.0": 2, "0.2.0": 4}
+METADATA_LEVELS = {"0.1.0": 2, "0.2.0": 4, "0.3.0": 5}
 
 # Since 0.2.0.
 BACKUP, VALUES = "backup", "values"
