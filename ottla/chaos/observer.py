@@ -28,6 +28,8 @@ class ClusterObserver:
         """The group whose coordinator has the role "coordinator"."""
         self._recorder = recorder
         self.layouts: dict[int, PartitionLayout] = {}
+        self.original_replicas: dict[int, tuple[int, ...]] = {}
+        """The replicas that each partition had before the first fault."""
         self._controller = self._term = -1
         self.faulty: dict[int, str] = {}
         """The kind of the current fault of each node that has one. Their metadata may be old."""
@@ -95,6 +97,7 @@ class ClusterObserver:
                 layouts = {}
                 self._sources.sort(key=source.__eq__)
             for partition, layout in sorted(layouts.items()):
+                self.original_replicas.setdefault(partition, layout.replicas)
                 known = self.layouts.get(partition)
                 if known is None or (layout != known and layout.epoch >= known.epoch):
                     self.layouts[partition] = layout

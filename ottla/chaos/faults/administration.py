@@ -35,7 +35,8 @@ class Reassign(FaultKind):
         observer, node = injection.observer, injection.nodes[0]
         layouts, loop = observer.layouts, asyncio.get_running_loop()
         partition = max(layouts, key=lambda index: (layouts[index].leader == node, node in layouts[index].replicas))
-        before = layouts[partition].replicas
+        # The current layout may still show the previous reassignment, which this one would then make permanent.
+        before = observer.original_replicas[partition]
         leaving = node if node in before else before[0]
         # A partition may have only one replica on each host.
         occupied = {other for host in observer.hosts if {*host} & ({*before} - {leaving}) for other in host}

@@ -18,6 +18,7 @@ from typer.testing import CliRunner
 from ottla.chaos.clients.sdk import SdkWorkloadConsumer
 from ottla.chaos.faults import replicas
 from ottla.chaos.faults.kinds import KINDS
+from ottla.chaos.history import PartitionObserved
 from ottla.chaos.scenario import (
     AppWorkload,
     ChaosScenario,
@@ -60,6 +61,15 @@ def test_a_fault_takes_effect_on_every_role(kind: str, role: str) -> None:
     verdict = simulate_scenario(ChaosScenario(seed=len(role), seconds=3, workload=workload, faults=(rule,))).verdict
     assert verdict.result == "pass", verdict.explanation
     assert [each.kind for each in verdict.faults] == [kind]
+
+
+def test_consecutive_reassignments_restore_the_original_replicas() -> None:
+    """The second fault begins while the first one's replica is still moving back."""
+    rules = tuple(FaultRule(("reassign",), (f"node:{node}",), seconds=1, at=0.5) for node in (1, 2))
+    verdict, history, *_ = simulate_scenario(ChaosScenario(seconds=4, overlap=True, workload=LIGHT, faults=rules))
+    assert (verdict.result, len(verdict.faults)) == ("pass", 2), verdict.explanation
+    first, *_, last = history.of_type(PartitionObserved)
+    assert last.replicas == first.replicas
 
 
 @pytest.mark.parametrize("seed", seeds(16))
