@@ -1,28 +1,29 @@
 """The results of benchmarks."""
 
 import math
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from hdrh.histogram import HdrHistogram
-
-# Latencies from a microsecond to ten minutes, with three significant digits.
-LOWEST_US, HIGHEST_US, DIGITS = 1, 600_000_000, 3
-
 
 class Latencies:
-    """A histogram of latencies in seconds."""
+    """A histogram of latencies. It keeps three significant digits, so a long run needs no more memory."""
 
     def __init__(self) -> None:
-        self._histogram = HdrHistogram(LOWEST_US, HIGHEST_US, DIGITS)
+        self._counts = Counter[float]()
 
     def add(self, seconds: float) -> None:
         """Record a latency."""
-        self._histogram.record_value(max(LOWEST_US, min(HIGHEST_US, int(seconds * 1_000_000))))
+        self._counts[float(f"{seconds:.2e}")] += 1
 
-    def ms(self, percentile: float) -> float:
-        """Return a percentile in milliseconds."""
-        return round(float(self._histogram.get_value_at_percentile(percentile)) / 1000, 3)
+    def ms(self, rank: float) -> float:
+        """Return the nearest-rank percentile (0 to 100) in milliseconds, 0 if there are no latencies."""
+        remaining = math.ceil(self._counts.total() * rank / 100)
+        for seconds, count in sorted(self._counts.items()):
+            remaining -= count
+            if remaining <= 0:
+                return round(seconds * 1000, 3)
+        return 0.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ Codec libraries are imported on first use: a broker that never decodes records n
 stops at the limit instead of trusting a length in the data (CVE-2023-34455).
 """
 
+import mmap
 import zlib
 from enum import IntEnum
 from struct import Struct
@@ -18,6 +19,9 @@ RATIO_FREE_BYTES = 8 * 1024 * 1024
 
 _PIECE_BYTES = 1 << 20
 """Larger outputs are copied by the library while it holds the interpreter lock."""
+_LZ4_BUFFER_GROWTH = 8
+_LZ4_BUFFER_IS_FULL = "failed to write whole buffer"
+"""cramjam raises the same exception for a full buffer and for damaged data. Only this message differs."""
 _ZSTD_WINDOW_BYTES_MAX = 1 << 25
 _ZSTD_INPUT_BYTES = 512
 _XERIAL_MAGIC = b"\x82SNAPPY\x00"
@@ -66,11 +70,7 @@ def compress(kind: Compression, data: Buffer) -> bytes:
         case Compression.SNAPPY:
             return _snappy_compress(data)
         case Compression.LZ4:
-            import lz4.frame
-
-            # Kafka's Java client reads only independent blocks.
-            packed: bytes = lz4.frame.compress(bytes(data), block_linked=False, store_size=False)
-            return packed
+            return _lz4_compress(data)
         case Compression.ZSTD:
             import zstandard
 
@@ -186,20 +186,36 @@ def _snappy_block(block: memoryview, limit: int) -> bytes:
     return b"".join(iter(lambda: unpacked.read(_PIECE_BYTES), b""))
 
 
-def _lz4_decompress(data: Buffer, limit: int) -> bytes:
-    import lz4.frame
+def _lz4_compress(data: Buffer) -> bytes:
+    import cramjam
 
-    decompressor = lz4.frame.LZ4FrameDecompressor()
-    parts, left, rest = list[bytes](), limit + 1, bytes(data)
-    try:
-        while left and not decompressor.eof:
-            parts.append(decompressor.decompress(rest, max_length=min(left, _PIECE_BYTES)))
-            left, rest = left - len(parts[-1]), b""
-            if decompressor.needs_input and not decompressor.eof:
-                raise CorruptBatchError("damaged lz4 data: it ends early")
-    except (RuntimeError, EOFError) as error:
-        raise CorruptBatchError(f"damaged lz4 data: {error}") from error
-    return b"".join(parts)
+    # Kafka's Java client reads only independent blocks. The library's default level is several times slower.
+    compressor = cramjam.lz4.Compressor(level=0, content_checksum=False, block_linked=False)
+    view = memoryview(data)
+    for start in range(0, len(view), _PIECE_BYTES):
+        compressor.compress(bytes(view[start : start + _PIECE_BYTES]))
+    return bytes(compressor.finish())
+
+
+def _lz4_decompress(data: Buffer, limit: int) -> bytes:
+    import cramjam
+
+    # A frame need not state its size, so start with a small buffer, and try again with a larger one if it fills up.
+    capacity = len(data)
+    while True:
+        capacity = min(capacity * _LZ4_BUFFER_GROWTH, limit)
+        # Filling a large bytearray with zeros would hold the interpreter lock. Mapped memory is free until it is used.
+        output = bytearray(capacity) if capacity <= _PIECE_BYTES else mmap.mmap(-1, capacity)
+        try:
+            size = cramjam.lz4.decompress_into(data, output)
+        except cramjam.DecompressionError as error:
+            if _LZ4_BUFFER_IS_FULL not in str(error):
+                raise CorruptBatchError(f"damaged lz4 data: {error}") from error
+            if capacity == limit:
+                raise _too_large("lz4", len(data), limit) from None
+        else:
+            view = memoryview(output)[:size]
+            return b"".join(bytes(view[start : start + _PIECE_BYTES]) for start in range(0, size, _PIECE_BYTES))
 
 
 def _zstd_decompress(data: Buffer, limit: int) -> bytes:

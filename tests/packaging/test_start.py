@@ -19,7 +19,6 @@ SIMULATOR = {
 EVERY_NAME = "import sys, ottla; [getattr(ottla, name) for name in dir(ottla)]; print(*sys.modules)"
 HEAVY = {
     "h11": "only nodes with an HTTP listener need it",
-    "hdrh": "only benchmarks do",
     "ottla.storage.real_disk": "embedded nodes may have their disk in memory",
     "tomllib": "not every node has a file of settings",
     "typer": "the command line is not for programs",

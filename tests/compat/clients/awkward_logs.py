@@ -113,14 +113,22 @@ class Log:
         self.target.until(lambda: self._stored_offsets() == [record.offset for record in self.records])
         self.records = [record for record in self.records if record.value is not None]
 
+    def last_compression(self) -> int:
+        """Return the codec in which the last batch is stored."""
+        return next(header.compression for _, header in iter_headers(self._fetch(self.records[-1].offset)))
+
+    def _fetch(self, offset: int) -> bytes:
+        partition = FetchPartition(fetch_offset=offset, partition_max_bytes=1 << 20)
+        request = FetchRequest(topics=(FetchTopic(topic=self.topic, partitions=(partition,)),))
+        batches = self.target.call(request, 12, self.target.leader(self.topic)).responses[0].partitions[0].records
+        assert batches, f"a fetch at offset {offset} returns nothing"
+        return bytes(batches)
+
     def _stored_offsets(self) -> list[int]:
         stored: list[int] = []
-        position, end, leader = 0, self.end_offset(), self.target.leader(self.topic)
+        position, end = 0, self.end_offset()
         while position < end:
-            partition = FetchPartition(fetch_offset=position, partition_max_bytes=1 << 20)
-            request = FetchRequest(topics=(FetchTopic(topic=self.topic, partitions=(partition,)),))
-            batches = self.target.call(request, 12, leader).responses[0].partitions[0].records
-            assert batches, f"a fetch at offset {position} of {end} returns nothing"
+            batches = self._fetch(position)
             for start, header in iter_headers(batches):
                 stored += () if header.is_control else (record.offset for record in decode_batch(batches, start))
                 position = header.next_offset
@@ -138,6 +146,13 @@ def small_segments(log: Log) -> None:
     rng = random.Random(1)
     bases = [log.append(log.new_keys(rng.randint(3, FULL))) for _ in range(150)]
     log.starts += [bases[100] - 1]
+
+
+def recompressed_lz4(log: Log) -> None:
+    """The broker has written lz4 frames of one and of several blocks. Unlike producers, it adds block checksums."""
+    log.configure({"compression.type": "lz4", "segment.bytes": str(1 << 20)})
+    log.target.until(lambda: log.append(log.new_keys()) >= 0 and log.last_compression() == Compression.LZ4)
+    log.starts += [log.append(log.new_keys(3000)) + 2000]
 
 
 def compacted(log: Log, *, gzip: bool = False) -> None:

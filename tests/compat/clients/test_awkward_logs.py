@@ -62,6 +62,7 @@ PLACES = {
     logs.trimmed: (local, tiered, restored),
     logs.compacted: (local, restored),
     logs.compacted_gzip: (local,),
+    logs.recompressed_lz4: (local,),
     logs.compacted_transactions: (local,),
     logs.empty_end: (local, restored),
     logs.empty_stable_end: (local,),

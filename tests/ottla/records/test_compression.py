@@ -2,10 +2,10 @@
 
 import contextlib
 import gzip
+import tracemalloc
 from collections.abc import Callable
 
 import cramjam
-import lz4.frame
 import pytest
 import zstandard
 from hypothesis import given
@@ -50,12 +50,46 @@ def test_a_decompression_bomb_is_rejected(kind: Compression) -> None:
     packers: dict[Compression, Callable[[bytes], bytes]] = {
         Compression.GZIP: gzip.compress,
         Compression.SNAPPY: lambda data: bytes(cramjam.snappy.compress_raw(data)),
-        Compression.LZ4: lz4.frame.compress,
+        Compression.LZ4: lambda data: bytes(cramjam.lz4.compress(data)),
         Compression.ZSTD: zstandard.ZstdCompressor().compress,
     }
     packed = packers[kind](BOMB)
     with pytest.raises(InvalidRecordError, match="decompress to more than"):
         decompress(kind, packed, max_bytes=1024 * 1024)
+
+
+@pytest.mark.parametrize("kind", PACKED)
+@pytest.mark.parametrize("size", [1, 100_000, 3_000_000])
+def test_the_limit_is_exact(kind: Compression, size: int) -> None:
+    packed = compress(kind, bytes(size))
+    assert decompress(kind, packed, max_bytes=size) == bytes(size)
+    with pytest.raises(InvalidRecordError, match="decompress to more than"):
+        decompress(kind, packed, max_bytes=size - 1)
+
+
+@pytest.mark.parametrize("kind", [Compression.GZIP, Compression.LZ4, Compression.ZSTD])
+def test_a_truncated_frame_is_damaged(kind: Compression) -> None:
+    packed = compress(kind, b"some data to be truncated " * 20)
+    for size in range(len(packed)):
+        with pytest.raises(CorruptBatchError):
+            decompress(kind, packed[:size])
+
+
+def test_a_small_lz4_batch_needs_little_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "mmap", None)
+    packed = compress(Compression.LZ4, b"abc" * 300)
+    tracemalloc.start()
+    try:
+        assert decompress(Compression.LZ4, packed) == b"abc" * 300
+        assert tracemalloc.get_traced_memory()[1] < 20_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_lz4_blocks_are_independent() -> None:
+    """Kafka's Java client rejects a frame without this flag."""
+    flags = compress(Compression.LZ4, bytes(200_000))[4]
+    assert flags & 0x20
 
 
 def test_an_extreme_compression_ratio_is_rejected_below_the_absolute_limit() -> None:

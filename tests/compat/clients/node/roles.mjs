@@ -2,6 +2,9 @@
 import { randomUUID } from "node:crypto";
 import { createInterface } from "node:readline";
 import kafkajs from "kafkajs";
+import lz4 from "lz4-napi";
+
+kafkajs.CompressionCodecs[kafkajs.CompressionTypes.LZ4] = () => ({ decompress: (data) => lz4.decompressFrame(data) });
 
 const [bootstrap, role, topic, argument] = process.argv.slice(2);
 const logCreator = () => ({ log }) => console.error(JSON.stringify(log));
