@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
@@ -80,7 +81,7 @@ def test_a_path_cannot_leave_the_folder() -> None:
     names = [
         relative,
         f"ui/../{relative}",
-        str(outside),
+        quote(str(outside)),
         relative.replace("..", "%2e%2e"),
         relative.replace("/", "%2f"),
     ]

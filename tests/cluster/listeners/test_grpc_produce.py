@@ -24,6 +24,7 @@ from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
 from tests.support.dispatchers import stream_of
 from tests.support.fetch_service import leading
+from tests.support.loop_iterations import count_iterations
 
 
 def lookup(_topic: str, _index: int) -> Partition:
@@ -37,19 +38,7 @@ def produce() -> GrpcProduce:
 
 async def packed(*parts: pb.PartitionProduce) -> tuple[list[Buffer | OttlaError], int]:
     """Return the results, and how often other tasks ran meanwhile."""
-    turns = 0
-
-    async def turn() -> None:
-        nonlocal turns
-        while True:
-            await asyncio.sleep(0)
-            turns += 1
-
-    async with asyncio.TaskGroup() as tasks:
-        turning = tasks.create_task(turn())
-        found = await produce().encode_batches(pb.ProduceRequest(partitions=parts))
-        turning.cancel()
-    return found, turns
+    return await count_iterations(produce().encode_batches(pb.ProduceRequest(partitions=parts)))
 
 
 def test_packing_many_records_does_not_block_the_loop() -> None:

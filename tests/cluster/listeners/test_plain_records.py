@@ -20,6 +20,7 @@ from ottla.records.compression import Compression
 from ottla.records.record import Header, encode_batch
 from ottla.v1 import common_pb2
 from ottla.v1 import log_pb2 as pb
+from tests.support.loop_iterations import count_iterations
 
 NOW_MS = 1_700_000_000_000
 RECORD_BYTES = 4 << 20
@@ -105,29 +106,13 @@ def test_an_unreadable_batch_is_reported_when_it_is_first_and_then_skipped() -> 
     assert [each.value for each in after.records] == [b"b"]
 
 
-def test_unpacking_many_records_does_not_block_the_loop() -> None:
-    data = batch(*[b""] * 15_000)
-
-    async def run() -> int:
-        turns = 0
-
-        async def turn() -> None:
-            nonlocal turns
-            while True:
-                await asyncio.sleep(0)
-                turns += 1
-
-        async with asyncio.TaskGroup() as tasks:
-            turning = tasks.create_task(turn())
-            result = Fetched("t", 0, None, batches=memoryview(data), next_offset=1000)
-            asked = FetchPosition("t", 0, 0, -1, 1 << 20)
-            message = pb.PartitionFetched()
-            await PlainRecords().fill(message, asked, result, ResponseBudget(8 << 20, True, 8 << 20))
-            turning.cancel()
-        assert len(message.records) == 15_000
-        return turns
-
-    assert asyncio.run(run()) > 3
+async def test_unpacking_many_records_does_not_block_the_loop() -> None:
+    result = Fetched("t", 0, None, batches=memoryview(batch(*[b""] * 15_000)), next_offset=1000)
+    position, message = FetchPosition("t", 0, 0, -1, 1 << 20), pb.PartitionFetched()
+    budget = ResponseBudget(8 << 20, True, 8 << 20)
+    _, iterations = await count_iterations(PlainRecords().fill(message, position, result, budget))
+    assert len(message.records) == 15_000
+    assert iterations > 3
 
 
 def test_no_answer_has_more_records_than_the_loop_can_write_at_once() -> None:

@@ -40,6 +40,7 @@ from tests.cluster.served import Served
 from tests.storage.batches import NOW_MS, batch, values_of
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
+from tests.support.loop_iterations import count_iterations
 
 
 def handler(*partitions: Partition) -> ProduceService:
@@ -320,23 +321,16 @@ LARGE = batch(bytes(4_000_000), key=b"k")
 def test_validating_a_batch_yields_to_other_tasks(data: bytes, config: dict[str, Any]) -> None:
     """One client's batch may delay other clients by at most 50 ms."""
 
-    async def run() -> tuple[Produced, int]:
+    async def run() -> tuple[list[Produced], int]:
         partition = leading(alone=True)
         partition.log.reconfigure(LogConfig(max_message_bytes=5_000_000, **config))
         produce, request = handler(partition), PartitionBatches("t", 0, data)
         assert produce.needs_steps(ANYBODY, [request])
-        turns = 0
-        beginning = asyncio.get_running_loop().create_task(
-            produce.append_records_in_steps(ANYBODY, [request], ACKS_LEADER)
-        )
-        while not beginning.done():
-            await asyncio.sleep(0)
-            turns += 1
-        return beginning.result()[0], turns
+        return await count_iterations(produce.append_records_in_steps(ANYBODY, [request], ACKS_LEADER))
 
-    produced, turns = asyncio.run(run())
+    [produced], iterations = asyncio.run(run())
     assert (produced.error, produced.base_offset) == (None, 0)
-    assert turns > 3
+    assert iterations > 3
 
 
 async def test_the_slow_and_fast_paths_return_the_same_errors() -> None:
