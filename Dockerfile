@@ -15,11 +15,13 @@ ENV PATH=/opt/ottla/bin:$PATH PYTHONUNBUFFERED=1
 COPY pyproject.toml constraints.txt /usr/share/ottla/
 # Ottla never loads the removed files: CEL's extensions (47 MB), and zstandard's backend for PyPy (12 MB).
 RUN cd /usr/share/ottla \
+ && chmod 644 pyproject.toml constraints.txt \
  && python3 -m venv /opt/ottla \
  && python3 -c 'import tomllib; project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
 extras = project["optional-dependencies"]; \
 print(*project["dependencies"], *extras["chaos"], *extras["console"], *extras["object-storage"], sep="\n")' >requirements.txt \
- && pip install --no-cache-dir --quiet --constraint constraints.txt pip setuptools --requirement requirements.txt \
+ && pip install --no-cache-dir --quiet --only-binary :all: --constraint constraints.txt pip setuptools \
+      --requirement requirements.txt \
  && cd /opt/ottla/lib/python3*/site-packages \
  && rm -rf cel_expr_python/ext zstandard/_cffi.*.so
 
@@ -38,6 +40,9 @@ COPY deploy/docker/ready /usr/local/bin/ottla-ready
 COPY deploy/docker/node.toml /etc/ottla/node.toml
 COPY deploy/docker/entrypoint /usr/local/bin/ottla-entrypoint
 COPY deploy/docker/kafka-tool /usr/local/lib/ottla/kafka-tool
+# COPY keeps the modes of the clone, which depend on its owner's umask. `COPY --chmod` would need BuildKit.
+RUN chmod 755 /usr/local/bin/ottla-ready /usr/local/bin/ottla-entrypoint /usr/local/lib/ottla/kafka-tool \
+ && chmod 644 /etc/ottla/node.toml
 # Kafka's scripts and data folders, where the images of Confluent, Apache, Bitnami and wurstmeister have them.
 # A new volume takes the owner of the folder at which it is mounted.
 RUN set -e; \

@@ -25,7 +25,7 @@ jobs:
   # A job of its own, so that the programs which the tests install cannot change what is published.
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -33,7 +33,9 @@ jobs:
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
           python-version: "3.11"
-      - run: .ci/release
+      - name: Let Docker run ARM programs
+        run: sudo apt-get update -qq && sudo apt-get install -qq -y qemu-user-static
+      - run: IMAGE_ARCHITECTURES="amd64 arm64" .ci/release
       - name: Compare the tag with the version and the changelog
         if: github.event_name == 'push'
         run: |
@@ -83,10 +85,14 @@ jobs:
         run: |
           version=${GITHUB_REF_NAME#v}
           image=ghcr.io/${GITHUB_REPOSITORY,,}:$version
-          docker load --input "dist/ottla-$version-image.tar.gz"
-          docker tag "ottla:$version" "$image"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          docker push "$image"
+          for architecture in amd64 arm64; do
+            docker load --input "dist/ottla-$version-image-$architecture.tar.gz"
+            docker tag "ottla:$version" "$image-$architecture"
+            docker push "$image-$architecture"
+            docker manifest create --amend "$image" "$image-$architecture"
+          done
+          docker manifest push "$image"
       - name: Create the release
         run: |
           changelog=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md

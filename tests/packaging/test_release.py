@@ -62,9 +62,21 @@ def test_uncommitted_changes_are_refused(checkout: Path) -> None:
 @pytest.mark.needs("docker")
 def test_the_image_has_the_user_of_existing_volumes_and_working_libraries(checkout: Path) -> None:
     run(checkout, ".ci/release")
-    assert verified_files(checkout / "dist") == {*PACKAGES, f"{NAME}-image.tar.gz"}
-    image = run(checkout, "docker", "load", "--quiet", "--input", f"dist/{NAME}-image.tar.gz").split()[-1]
+    archive = f"{NAME}-image-{run(checkout, 'docker', 'version', '--format', '{{.Server.Arch}}').strip()}.tar.gz"
+    assert verified_files(checkout / "dist") == {*PACKAGES, archive}
+    image = run(checkout, "docker", "load", "--quiet", "--input", f"dist/{archive}").split()[-1]
     assert json.loads(run(checkout, "docker", "image", "inspect", image))[0]["Config"]["User"] == "999:999"
     start = ("docker", "run", "--rm", "--network", "none", "--entrypoint")
     assert run(checkout, *start, "stat", image, "--format", "%u:%g", "/var/lib/ottla") == "999:999\n"
     assert run(checkout, *start, "python", image, "-c", TRIMMED_LIBRARIES) == "b'zstd' True\n"
+
+
+@pytest.mark.needs("docker")
+def test_the_image_of_a_clone_with_a_strict_umask_is_readable(checkout: Path, tmp_path: Path) -> None:
+    clone = tmp_path / "clone"
+    run(tmp_path, "git", "clone", str(checkout), str(clone), umask=0o077)
+    image = run(clone, "docker", "build", "--quiet", "--network", "host", ".").strip()
+    start = ("docker", "run", "--rm", "--network", "none")
+    assert __version__ in run(clone, *start, image, "--version")
+    folders = ("/etc/ottla", "/opt/ottla", "/usr/local", "/usr/share/ottla")
+    assert run(clone, *start, "--entrypoint", "find", image, *folders, "-not", "-readable") == ""

@@ -7,5 +7,6 @@ COPY proto /proto
 RUN python -m grpc_tools.protoc -I/proto --python_out=. --grpc_python_out=. \
     ottla/v1/common.proto ottla/v1/log.proto ottla/v1/messaging.proto
 COPY examples/chaos/payments/payments.py .
+RUN chmod 644 payments.py
 USER nobody
 CMD ["python", "-u", "payments.py"]
