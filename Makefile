@@ -2,8 +2,14 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
+RUNTIME_STAMP := $(VENV)/.installed-runtime
 STAMP := $(VENV)/.installed
 INSTALL := $(BIN)/pip install --quiet --disable-pip-version-check --constraint constraints.txt
+TESTED_PYTHONS = $(shell sed -n 's/.*Python :: \(3\.[0-9]*\)",$$/\1/p' pyproject.toml)
+USED_PYTHON = $(shell { $(BIN)/python --version || $(PYTHON) --version || echo '$(PYTHON), which was not found'; } 2>/dev/null)
+# Runs a step of the installation. After an ordinary command, make's last line would be "Error 1" instead of this advice.
+install_step = $(if $(shell { $(1); } >&2 || echo failed),$(error The installation failed with $(USED_PYTHON). \
+	Ottla is tested with Python $(TESTED_PYTHONS). To change the Python, run `make clean`, and then `make $(or $(MAKECMDGOALS),setup) PYTHON=python3.x`))
 FILE ?=
 ONLY ?=
 COUNT ?= 1000000
@@ -29,25 +35,34 @@ CLIENTS = __main__ app bench certificates cli client common.child_process common
 # Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
 LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)
 
-.PHONY: help setup demo day chaos simulate test test-rest coverage fuzz mutants lock lowest check proto wire docs site screenshots bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test test-rest coverage fuzz mutants lock wheels lowest check proto wire docs site screenshots bench bench-against compare clean
 help:            ## list the targets
 	@awk -F ':[^#]*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: $(STAMP)  ## a virtual environment with Ottla (editable) and the development tools
 	@# A third of a command's start, where Python is told not to write bytecode (PYTHONDONTWRITEBYTECODE).
 	@$(BIN)/python -m compileall -q cluster kraft ottla storage
-$(STAMP): pyproject.toml constraints.txt
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Ottla needs Python 3.11 or newer; $(PYTHON) is $$($(PYTHON) --version). Try: make PYTHON=python3.11 $(MAKECMDGOALS)"; exit 1; }
-	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	@echo "installing into $(VENV) (a minute the first time) ..."
-	@$(INSTALL) pip
-	@PYTHONWARNINGS="ignore:Editable installation" $(INSTALL) --build-constraint constraints.txt --editable . --group dev
+# The demo imports few of the modules, so compiling all of them would cost more than it saves.
+$(RUNTIME_STAMP): pyproject.toml constraints.txt
+	$(info installing Ottla into $(VENV) ...)
+	$(call install_step,$(PYTHON) -c 'import sys; sys.exit(sys.hexversion < 0x030B0000)')
+	$(call install_step,test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV))
+	$(call install_step,$(INSTALL) --no-compile setuptools)
+	$(call install_step,PYTHONWARNINGS="ignore:Editable installation" $(INSTALL) --no-compile --no-build-isolation --editable .)
+	@touch $@
+# `--group` needs a recent pip. Where aiokafka has no wheel, its variable selects a build that needs no compiler.
+$(STAMP): $(RUNTIME_STAMP)
+	$(info installing the development tools into $(VENV) (a minute the first time) ...)
+	$(call install_step,$(INSTALL) pip)
+	$(call install_step,AIOKAFKA_NO_EXTENSIONS=1 $(INSTALL) --build-constraint constraints.txt --group dev)
+	@# The first step has left this out.
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 $(VENV)/lib
 	@# Programs that the tests start in other folders import `tests` and `benchmarks`.
 	@$(BIN)/python -c 'import os, site; open(site.getsitepackages()[0] + "/checkout.pth", "w").write(os.getcwd())'
 	@touch $@
 
-demo: setup      ## three nodes, a file streamed through, the leader killed; FILE=... to choose the file
-	@$(BIN)/ottla demo $(if $(FILE),--file "$(FILE)")
+demo: $(RUNTIME_STAMP)  ## three nodes, a file streamed through, the leader killed; FILE=... to choose the file
+	@PYTHONDONTWRITEBYTECODE= $(BIN)/ottla demo $(if $(FILE),--file "$(FILE)")
 
 day: setup       ## examples/shop for ten minutes, while everything fails; needs PostgreSQL; SECONDS=..., SEED=...
 	@$(BIN)/python -m tests.integration.day --seconds $(SECONDS) $(if $(SEED),--seed $(SEED))
@@ -65,7 +80,7 @@ test-rest: setup ## the other fast tests: 6 minutes on two cores; .ci/run runs b
 	$(TEST_UNMARKED) $(CORE_TESTS:%=--ignore=%) tests
 
 coverage: setup  ## the branches of kraft, storage and replication that no fast test reaches; writes build/coverage/html
-	@$(INSTALL) --group coverage
+	$(call install_step,$(INSTALL) --group coverage)
 	@$(BIN)/coverage erase
 	OTTLA_TEST_SCALE=0.1 $(BIN)/coverage run -m pytest -q -n $(JOBS) --dist worksteal --level test $(MORE) \
 		tests/cluster tests/kraft tests/paper tests/simulation tests/storage
@@ -74,14 +89,19 @@ coverage: setup  ## the branches of kraft, storage and replication that no fast 
 	@$(BIN)/coverage html --directory build/coverage/html
 
 fuzz: setup      ## random input for the Kafka and gRPC listeners; COUNT=... for how many inputs each
-	@$(INSTALL) --group fuzz
+	$(call install_step,$(INSTALL) --group fuzz)
 	@$(BIN)/python -m tests.fuzz.run --count $(COUNT) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only "$(ONLY)")
 
 mutants: setup   ## reintroduce known bugs and check that tests fail; ONLY=... for some of them
 	@$(BIN)/python -m tests.mutants.run --jobs $(JOBS) $(if $(ONLY),--only "$(ONLY)")
 
-lock: setup      ## update constraints.txt to the newest versions, for setup and the image
-	@$(BIN)/python -m tests.versions.lock
+lock: setup      ## update constraints.txt to the newest versions, for setup and the image; ONLY=... for some packages
+	$(call install_step,$(INSTALL) --group versions)
+	@$(BIN)/python -m tests.versions.lock $(ONLY)
+
+wheels: setup    ## check that the pinned versions need no compiler, on every supported platform and Python
+	$(call install_step,$(INSTALL) --group versions)
+	@$(BIN)/python -m tests.versions.wheels
 
 lowest: setup    ## a few tests with the lowest versions that the wheel takes
 	@$(BIN)/python -m tests.versions.lowest
@@ -109,7 +129,7 @@ docs: setup      ## generate what documents take from code: configuration, reque
 	@$(BIN)/python -m docs.generate
 
 site: setup      ## the documentation site, in build/site/html; fails on a broken link
-	@$(INSTALL) --group site
+	$(call install_step,$(INSTALL) --group site)
 	@$(BIN)/python -m docs.build_site
 
 screenshots: setup  ## the pictures of docs/guides/console.md; needs Chromium, pngquant and an idle machine

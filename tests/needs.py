@@ -5,12 +5,14 @@ import shutil
 import socket
 import subprocess
 import sys
+import tomllib
 from collections.abc import Callable, Mapping
 from functools import cache, partial
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
+from packaging.requirements import Requirement
 
 from ottla.chaos.targets.lossy_file_system import can_mount
 from tests.support.tracked import ROOT
@@ -107,6 +109,14 @@ def is_available(name: str) -> bool:
 def skip_without(what: str) -> NoReturn:
     """Skip the test because the machine lacks something. With `--require-needs`, the test fails instead."""
     pytest.skip(SKIP_PREFIX + what)
+
+
+def only_with(package: str) -> pytest.MarkDecorator:
+    """Return a marker that skips a test where `make setup` leaves out a package of the group `dev`."""
+    development = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["dependency-groups"]["dev"]
+    (marker,) = (requirement.marker for requirement in map(Requirement, development) if requirement.name == package)
+    assert marker is not None, f"{package} is installed everywhere"
+    return pytest.mark.skipif(not marker.evaluate(), reason=f"{package} has wheels only for {marker}")
 
 
 if __name__ == "__main__":

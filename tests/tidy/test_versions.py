@@ -1,29 +1,28 @@
 """constraints.txt pins every installed package to a version within its range in pyproject.toml."""
 
 import re
-import tomllib
 
 import pytest
 from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from tests.versions.lock import ROOT, TARGET, normal
+from tests.versions.lock import ROOT, SETTINGS, TARGET, requirements
 from tests.versions.lowest import lower_ends
 
 
-def _locked() -> dict[str, str]:
-    lines = TARGET.read_text(encoding="utf-8").splitlines()
-    return dict(line.split("==") for line in lines if not line.startswith("#"))
+def _for_this_machine(lines: list[str]) -> list[Requirement]:
+    parsed = (Requirement(line) for line in lines if not line.startswith("#"))
+    return [requirement for requirement in parsed if not requirement.marker or requirement.marker.evaluate()]
 
 
 def test_installed_versions_are_locked_and_in_range() -> None:
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
-    groups = settings["dependency-groups"].values()
-    wanted = [*settings["project"]["dependencies"], *(each for group in groups for each in group)]
-    locked = _locked()
-    wrong = [
-        each for each in map(Requirement, wanted) if not each.specifier.contains(locked.get(normal(each.name), "0"))
-    ]
+    pins = _for_this_machine(TARGET.read_text(encoding="utf-8").splitlines())
+    locked = {pin.name: str(pin.specifier).removeprefix("==") for pin in pins}
+    wanted = _for_this_machine(
+        requirements(SETTINGS["project"]["optional-dependencies"], SETTINGS["dependency-groups"])
+    )
+    wrong = [each for each in wanted if not each.specifier.contains(locked.get(canonicalize_name(each.name), "0"))]
     assert wrong == [], "run `make lock`"
 
 

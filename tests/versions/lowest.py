@@ -9,11 +9,13 @@ import os
 import subprocess
 import sys
 import tempfile
-import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from packaging.requirements import Requirement
+
+from tests.versions.lock import ROOT, requirements
+
 TOOLS = ("pytest", "pytest-timeout", "hypothesis", "trustme")
 LISTENER_TESTS = (
     "tests/cluster/listeners/test_grpc_servers.py",
@@ -57,14 +59,13 @@ def run_in_new_environment(constraints: Sequence[str], tests: Sequence[str]) -> 
 
 def lower_ends() -> list[str]:
     """Return `name==version` for each dependency of the wheel. Raises ValueError if one has no lower bound."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    found = []
-    for wanted in project["dependencies"]:
-        name, at_least, version = wanted.partition(";")[0].partition(">=")
-        if not at_least:
-            raise ValueError(f"{wanted!r} has no lower end (>=)")
-        found.append(f"{name}=={version}")
-    return found
+    pins = []
+    for requirement in map(Requirement, requirements()):
+        lowest = [bound.version for bound in requirement.specifier if bound.operator == ">="]
+        if not lowest:
+            raise ValueError(f"{requirement} has no lower end (>=)")
+        pins.append(f"{requirement.name}=={lowest[0]}")
+    return pins
 
 
 def _environment() -> dict[str, str]:

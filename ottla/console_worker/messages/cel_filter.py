@@ -35,7 +35,10 @@ class CelFilter:
         try:
             from cel_expr_python import cel
         except ModuleNotFoundError:
-            raise CelFilterError("filter expressions need `pip install 'ottla[console]'` on the node") from None
+            raise CelFilterError(
+                "filter expressions need cel-expr-python on the node, which `pip install 'ottla[console]'` installs "
+                "on Python 3.14 or older; the Docker image has it"
+            ) from None
         variables = dict.fromkeys(("key", "value", "headers", "partition", "offset", "timestamp_ms"), cel.Type.DYN)
         self.names = {name for name in variables if name in expression}
         """Contains the variables that the expression uses. The others need not be decoded."""

@@ -9,6 +9,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 from tests.compat.clients.programs import AT_LEAST_ONCE, BUILDERS, EVERYTHING, FAILOVER, built, python, run, with_needs
+from tests.needs import only_with
 from tests.support.client_cluster import FRAMEWORKS, IN_HERE, Cluster, cluster
 from tests.support.timeouts import LIMIT_S
 
@@ -22,9 +23,12 @@ def made(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     return [name, *built(name, tmp_path_factory.mktemp("built") / name)]
 
 
-@pytest.mark.parametrize(
-    "name", [IN_HERE[0], *(pytest.param(name, marks=pytest.mark.level("nightly")) for name in IN_HERE[1:])]
-)
+def _nightly(name: str) -> object:
+    codec = [only_with("lz4")] if name == "kafka_python" else []
+    return pytest.param(name, marks=[pytest.mark.level("nightly"), *codec])
+
+
+@pytest.mark.parametrize("name", [IN_HERE[0], *map(_nightly, IN_HERE[1:])])
 def test_a_client_finds_what_it_expects(name: str, cluster: Cluster, tmp_path: Path) -> None:
     _look(name, python(name), cluster, tmp_path)
 

@@ -24,6 +24,7 @@ from ottla.sync import Admin, Consumer, Producer
 from tests.integration.console.message_data import append_batches, batch_of, stream_events
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.node_logs import assert_quiet
+from tests.needs import only_with
 from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = pytest.mark.level("nightly")
@@ -101,6 +102,7 @@ def test_a_search_passes_a_decompression_bomb_and_says_so(node: LocalCluster) ->
     assert last["problems"]["unreadable"] == 2
 
 
+@only_with("cel-expr-python")
 def test_an_explosive_filter_ends_only_the_worker_for_filters(node: LocalCluster) -> None:
     create_topic(node, "long")
     append_batches(node.bootstrap, "long", 0, [batch_of([b"x" * 900_000], START_MS)])
@@ -121,6 +123,7 @@ def test_an_explosive_filter_ends_only_the_worker_for_filters(node: LocalCluster
 
 
 @pytest.mark.needs("chromium")
+@only_with("cel-expr-python")
 def test_a_million_records_are_searched_with_progress_and_cancel(node: LocalCluster, tab: ConsoleTab) -> None:
     create_topic(node, "million")
     usual = batch_of((b'{"id":%d,"status":"paid"}' % each for each in range(10_000)), START_MS, Compression.LZ4)

@@ -28,6 +28,7 @@ from ottla.retries.core.dead_letter_records import (
     dead_letter_headers,
     decision_headers,
 )
+from tests.needs import only_with
 
 BY_FIELD = MaskingRule("pay.*", fields=("card_number",))
 BY_PATTERN = MaskingRule("pay.*", patterns=("41[0-9]{2}",))
@@ -55,16 +56,19 @@ def headers_from(topic: str, *earlier: Header) -> list[Header]:
     return dead_letter_headers(earlier, RecordOrigin(topic, 0, 0, 0, "g"), FailureReason("ValueError", "bad 4111"))
 
 
+PLAIN_SEARCHES = [{"text": "4111"}, {"text": "34 31 31 31"}, {"header": "kafka_dlt-exception-message=bad 4111"}]
+FILTERS = [
+    {"filter": 'value.card_number == "4111" || value.contains("4111")'},
+    {"filter": 'headers.exists(name, headers[name].contains("4111"))'},
+]
+
+
 @pytest.mark.parametrize("rule", [BY_FIELD, BY_PATTERN, MaskingRule("*")], ids=["field", "pattern", "all"])
-def test_nothing_reveals_a_masked_part(rule: MaskingRule) -> None:
+@pytest.mark.parametrize(
+    "searches", [PLAIN_SEARCHES, pytest.param(FILTERS, marks=only_with("cel-expr-python"))], ids=["plain", "filters"]
+)
+def test_nothing_reveals_a_masked_part(rule: MaskingRule, searches: list[dict[str, Any]]) -> None:
     viewer = RecordViewer(WorkerSettings(masking_rules=[rule]))
-    searches: list[dict[str, Any]] = [
-        {"text": "4111"},
-        {"text": "34 31 31 31"},
-        {"filter": 'value.card_number == "4111" || value.contains("4111")'},
-        {"filter": 'headers.exists(name, headers[name].contains("4111"))'},
-        {"header": "kafka_dlt-exception-message=bad 4111"},
-    ]
 
     async def check(record: ConsumerRecord, chosen: ChosenFormat) -> None:
         view = msgspec.json.encode(await viewer.view_record(record, chosen=chosen))

@@ -4,6 +4,7 @@ import asyncio
 import csv
 import io
 import json
+import sys
 from typing import Any
 
 import pytest
@@ -20,7 +21,9 @@ from ottla.console_worker.messages.requests import MessageDownloadRequest, Messa
 from ottla.console_worker.messages.search_operations import DownloadRefusedError, MessageSearchOperations
 from ottla.console_worker.messages.topic_scan import select_partitions
 from ottla.records.key_partition import partition_for_key
+from tests.needs import only_with
 
+WITH_CEL = only_with("cel-expr-python")
 VIEWER = RecordViewer(WorkerSettings())
 VALUE = b'{"id": 9007199254740993,\n "city": "K\\u00f6ln", "items": [{"n": 2}]}'
 RECORD = ConsumerRecord("orders", 2, 17, 1000, b"eu-1", VALUE, (("source", b"Shop"), ("empty", None)))
@@ -39,16 +42,17 @@ def matcher_of(**conditions: Any) -> RecordMatcher:
         ("text", "shop", "source"),
         ("header", "empty", "missing"),
         ("header", "source=Shop", "source=Sho"),
-        ("filter", "value.id == 9007199254740993", "value.id == 9007199254740992"),
-        ("filter", "value.items.exists(item, item.n > 1.5)", "has(value.total)"),
-        ("filter", 'key.startsWith("eu") && headers.source == "Shop"', 'key.matches("^u")'),
-        ("filter", "partition == 2 && offset == 17 && timestamp_ms == 1000", "offset < 17"),
+        pytest.param("filter", "value.id == 9007199254740993", "value.id == 9007199254740992", marks=WITH_CEL),
+        pytest.param("filter", "value.items.exists(item, item.n > 1.5)", "has(value.total)", marks=WITH_CEL),
+        pytest.param("filter", 'key.startsWith("eu") && headers.source == "Shop"', 'key.matches("^u")', marks=WITH_CEL),
+        pytest.param("filter", "partition == 2 && offset == 17 && timestamp_ms == 1000", "offset < 17", marks=WITH_CEL),
     ],
 )
 def test_each_condition_selects(name: str, matching: str, other: str) -> None:
     assert [asyncio.run(matcher_of(**{name: each}).is_match(RECORD)) for each in (matching, other)] == [True, False]
 
 
+@WITH_CEL
 @pytest.mark.parametrize(
     "expression",
     ["size(key) == 3", "size(headers) == 2", "headers['a\\x00b'] == 'x\\x00y'", "value[0].s.endsWith('b')"],
@@ -59,6 +63,7 @@ def test_a_filter_sees_what_follows_a_zero_byte(expression: str) -> None:
     assert asyncio.run(matcher_of(filter=expression).is_match(record))
 
 
+@WITH_CEL
 @pytest.mark.parametrize(
     ("expression", "reason"),
     [
@@ -75,6 +80,13 @@ def test_a_filter_without_a_result_is_counted(expression: str, reason: str) -> N
     assert reason in matcher.problems.filter_reason
 
 
+def test_a_filter_says_which_library_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "cel_expr_python", None)
+    with pytest.raises(CelFilterError, match=r"need cel-expr-python .* Python 3\.14 or older"):
+        matcher_of(filter="true")
+
+
+@WITH_CEL
 @pytest.mark.parametrize(
     "expression", ["value >", "total > 1", "__import__('os')", "(" * 400 + "1" + ")" * 400], ids=len
 )
