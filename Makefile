@@ -50,11 +50,11 @@ $(RUNTIME_STAMP): pyproject.toml constraints.txt
 	$(call install_step,$(INSTALL) --no-compile setuptools)
 	$(call install_step,PYTHONWARNINGS="ignore:Editable installation" $(INSTALL) --no-compile --no-build-isolation --editable .)
 	@touch $@
-# `--group` needs a recent pip. Where aiokafka has no wheel, its variable selects a build that needs no compiler.
+# `--group` needs a recent pip.
 $(STAMP): $(RUNTIME_STAMP)
 	$(info installing the development tools into $(VENV) (a minute the first time) ...)
 	$(call install_step,$(INSTALL) pip)
-	$(call install_step,AIOKAFKA_NO_EXTENSIONS=1 $(INSTALL) --build-constraint constraints.txt --group dev)
+	$(call install_step,$(INSTALL) --group dev)
 	@# The first step has left this out.
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m compileall -q -j 0 $(VENV)/lib
 	@# Programs that the tests start in other folders import `tests` and `benchmarks`.

@@ -12,8 +12,6 @@ LINUX = ("x86_64-manylinux_2_28", "aarch64-manylinux_2_28")
 MACOS = ("x86_64-apple-darwin", "aarch64-apple-darwin")
 WINDOWS = ("x86_64-pc-windows-msvc",)
 OLDEST_MACOS = "15.0"
-PURE_PYTHON_BUILDS = ("aiokafka",)
-"""Packages for the tests that `make setup` can build without a compiler."""
 
 
 def installations() -> Iterator[tuple[str, list[str], str, str]]:
@@ -31,12 +29,7 @@ def installations() -> Iterator[tuple[str, list[str], str, str]]:
 def main() -> int:
     """Print each installation that lacks a wheel, and return the exit code."""
     os.environ["MACOSX_DEPLOYMENT_TARGET"] = OLDEST_MACOS
-    options = [
-        "--constraint",
-        str(TARGET),
-        "--only-binary=:all:",
-        *(f"--no-binary={name}" for name in PURE_PYTHON_BUILDS),
-    ]
+    options = ["--constraint", str(TARGET), "--only-binary=:all:"]
     checked, failures = list(installations()), 0
     for name, lines, platform, python in checked:
         try:
