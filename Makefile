@@ -9,7 +9,9 @@ TESTED_PYTHONS = $(shell sed -n 's/.*Python :: \(3\.[0-9]*\)",$$/\1/p' pyproject
 USED_PYTHON = $(shell { $(BIN)/python --version || $(PYTHON) --version || echo '$(PYTHON), which was not found'; } 2>/dev/null)
 # Runs a step of the installation. After an ordinary command, make's last line would be "Error 1" instead of this advice.
 install_step = $(if $(shell { $(1); } >&2 || echo failed),$(error The installation failed with $(USED_PYTHON). \
-	Ottla is tested with Python $(TESTED_PYTHONS). To change the Python, run `make clean`, and then `make $(or $(MAKECMDGOALS),setup) PYTHON=python3.x`))
+	Ottla is tested with Python $(TESTED_PYTHONS). $(or $(2),$(PIP_ADVICE))))
+OTHER_PYTHON = `make $(or $(MAKECMDGOALS),setup) PYTHON=python3.x`
+PIP_ADVICE = If yours is one of them, check that pip can reach its package index. Otherwise run `make clean` and $(OTHER_PYTHON)
 FILE ?=
 ONLY ?=
 COUNT ?= 1000000
@@ -45,8 +47,8 @@ setup: $(STAMP)  ## a virtual environment with Ottla (editable) and the developm
 # The demo imports few of the modules, so compiling all of them would cost more than it saves.
 $(RUNTIME_STAMP): pyproject.toml constraints.txt
 	$(info installing Ottla into $(VENV) ...)
-	$(call install_step,$(PYTHON) -c 'import sys; sys.exit(sys.hexversion < 0x030B0000)')
-	$(call install_step,test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV))
+	$(call install_step,$(PYTHON) -c 'import sys; sys.exit(sys.hexversion < 0x030B0000)',It needs 3.11 or newer: run $(OTHER_PYTHON))
+	$(call install_step,test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV),It needs the module venv (on Debian and Ubuntu: the package python3-venv))
 	$(call install_step,$(INSTALL) --no-compile setuptools)
 	$(call install_step,PYTHONWARNINGS="ignore:Editable installation" $(INSTALL) --no-compile --no-build-isolation --editable .)
 	@touch $@

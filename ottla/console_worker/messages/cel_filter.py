@@ -4,6 +4,7 @@ CEL has no loops except over lists, and the library stops after 10,000 iteration
 strings; the worker's limits for memory and CPU time end it then.
 """
 
+import platform
 import re
 from typing import Any
 
@@ -36,8 +37,9 @@ class CelFilter:
             from cel_expr_python import cel
         except ModuleNotFoundError:
             raise CelFilterError(
-                "filter expressions need cel-expr-python on the node, which `pip install 'ottla[console]'` installs "
-                "on Python 3.14 or older; the Docker image has it"
+                "filter expressions need cel-expr-python, which exists only for Python 3.14 or older; this node runs "
+                f"{platform.python_version()}. Use the Docker image, or such a Python with "
+                "`pip install 'ottla[console]'`"
             ) from None
         variables = dict.fromkeys(("key", "value", "headers", "partition", "offset", "timestamp_ms"), cel.Type.DYN)
         self.names = {name for name in variables if name in expression}

@@ -40,7 +40,9 @@ def test_only_committed_records_are_printed_by_default(ottla_cluster: Cluster) -
     assert [record.value for record in ottla_cluster.read(target)] == [b"committed"]
 
     def printed(line: str) -> list[str]:
-        return CliRunner().invoke(app, line.split(), env={"OTTLA_BOOTSTRAP": ottla_cluster.grpc}).stdout.split()
+        result = CliRunner().invoke(app, line.split(), env={"OTTLA_BOOTSTRAP": ottla_cluster.grpc})
+        assert result.exit_code == 0, (result.stderr, result.exception)
+        return result.stdout.split()
 
     consume = f"consume {target} --from-beginning --exit"
     assert printed(consume) == ["committed"]

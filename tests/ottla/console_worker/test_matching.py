@@ -82,7 +82,7 @@ def test_a_filter_without_a_result_is_counted(expression: str, reason: str) -> N
 
 def test_a_filter_says_which_library_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "cel_expr_python", None)
-    with pytest.raises(CelFilterError, match=r"need cel-expr-python .* Python 3\.14 or older"):
+    with pytest.raises(CelFilterError, match=r"need cel-expr-python.* Python 3\.14 or older"):
         matcher_of(filter="true")
 
 
