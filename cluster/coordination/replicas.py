@@ -22,6 +22,11 @@ class Replicas(Protocol):
 class ServablePartitions(Protocol):
     """Finds the partitions that this broker may currently serve."""
 
+    @property
+    def has_lease(self) -> bool:
+        """Whether this broker may serve any partition now."""
+        ...
+
     def serve(self, topic: str, index: int, /) -> Partition:
         """Return a partition of this broker. Raises OttlaError."""
         ...

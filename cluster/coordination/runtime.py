@@ -121,7 +121,7 @@ class CoordinatorRuntime(Generic[MachineT]):
 
     def _start_shard(self, identity: TopicIdPartition) -> None:
         partition = self._replicas.partitions[identity]
-        shard = CoordinatorShard(partition, self._factory.new_machine(), self._replicas, self._clock)
+        shard = CoordinatorShard(partition, self._factory.new_machine(), self._replicas, self._served, self._clock)
         shard.on_committed = self.on_committed
         self._shards[identity] = shard
         if self._tasks is not None:

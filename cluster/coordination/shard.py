@@ -1,6 +1,10 @@
 """Runs one state machine on the leader of its partition.
 
 It loads the stored records, appends new decisions, and answers once they are committed.
+
+While the broker's lease has lapsed, another node may be the coordinator. The shard then keeps its state and completes
+what it has appended, but starts nothing: it refuses requests, and its timers and events wait for the lease. If the
+lease does not return, the runtime closes the shard.
 """
 
 import asyncio
@@ -17,7 +21,7 @@ from ottla.cluster.coordination.errors import (
     NotCoordinatorError,
     StateTooLargeError,
 )
-from ottla.cluster.coordination.replicas import Replicas
+from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.state_machine import (
     CoordinatorEvent,
     CoordinatorRequest,
@@ -47,6 +51,7 @@ log = get_logger("coordination")
 AnswerT = TypeVar("AnswerT")
 LOAD_BYTES = 1 << 20
 WRITE_RETRY_S = 1.0
+LEASE_CHECK_S = 0.05
 RECORDS_PER_STEP = 1000
 """One step of loading reads this many records, which takes two or three milliseconds."""
 
@@ -54,17 +59,22 @@ RECORDS_PER_STEP = 1000
 class CoordinatorShard(Generic[MachineT]):
     """Stores a state machine in the log of a partition, for one leader epoch."""
 
-    def __init__(self, partition: Partition, machine: MachineT, replicas: Replicas, clock: Clock) -> None:
+    def __init__(
+        self, partition: Partition, machine: MachineT, replicas: Replicas, served: ServablePartitions, clock: Clock
+    ) -> None:
         self.partition = partition
         self.leader_epoch = partition.leader_epoch
         self.machine = machine
         self._offset_tracker: TracksOffsets | None = machine if isinstance(machine, TracksOffsets) else None
         self._replicas = replicas
+        self._served = served
         self._clock = clock
         self._pending_replies: dict[PendingReply[Any], asyncio.Future[Any]] = {}
         self._reply_numbers = count(1)
         self._deadlines = Deadlines()
         self._timer: asyncio.TimerHandle | None = None
+        self._deferred_events: list[CoordinatorEvent[MachineT]] = []
+        """Events that came without a lease. Only a loaded shard keeps them, so they cover at most one lapse."""
         self._loaded = False
         self.closed = asyncio.Event()
         self.on_committed: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
@@ -96,6 +106,7 @@ class CoordinatorShard(Generic[MachineT]):
                 await asyncio.sleep(0)
         end = self.partition.log.log_end_offset
         await self.wait_until(lambda: self.partition.high_watermark >= end)
+        await self._wait_for_lease()
         if self.closed.is_set():
             return
         self._loaded = True
@@ -109,6 +120,8 @@ class CoordinatorShard(Generic[MachineT]):
 
     async def _perform_when_writable(self, step: CoordinatorStep[Any]) -> None:
         for attempt in count():
+            if step.records:
+                await self._wait_for_lease()
             if self.closed.is_set() or not step.records:
                 return
             try:
@@ -120,6 +133,10 @@ class CoordinatorShard(Generic[MachineT]):
             else:
                 self._apply_when_committed(appended, step, None)
                 return
+
+    async def _wait_for_lease(self) -> None:
+        while not (self._served.has_lease or self.closed.is_set()):  # noqa: ASYNC110 - closing ends the wait, too
+            await asyncio.sleep(LEASE_CHECK_S)
 
     def _read(self, end: int) -> Iterator[int | NotCachedError | CoordinatorStep[Any]]:
         """Read everything before `end`. After each step, yield the number of records read, or the records to write."""
@@ -185,10 +202,20 @@ class CoordinatorShard(Generic[MachineT]):
         """Whether the shard has read its log."""
         return self._loaded
 
+    @property
+    def has_lease(self) -> bool:
+        """Whether this broker may act as the coordinator now."""
+        return self._served.has_lease
+
     def require_loaded(self) -> MachineT:
-        """Return the state machine for reading. Raises NotCoordinatorError, CoordinatorLoadInProgressError."""
+        """Return the state machine if this node may act on it.
+
+        Raises NotCoordinatorError, also without a lease, and CoordinatorLoadInProgressError.
+        """
         if self.closed.is_set() or self.partition.leader_epoch != self.leader_epoch:
             raise self._not_coordinator()
+        if not self._served.has_lease:
+            raise NotCoordinatorError(f"this node has an expired lease, so it cannot coordinate {self.partition.name}")
         if not self._loaded:
             advice = "it is damaged, see `ottla cluster check`" if self.partition.log.is_damaged else "try again"
             raise CoordinatorLoadInProgressError(f"this node is still reading {self.partition.name}: {advice}")
@@ -234,12 +261,21 @@ class CoordinatorShard(Generic[MachineT]):
             self._pending_replies.pop(pending_reply, None)
 
     def submit_event(self, event: CoordinatorEvent[MachineT]) -> None:
-        """Pass an event to the machine, if it is loaded."""
-        if self._loaded and not self.closed.is_set():
-            key = event.key
-            for step in event.steps(self.machine, self._now()):
-                self._perform(step, key)
-            self._schedule(key)
+        """Pass an event to the machine, if it is loaded. Without a lease, the event waits for it."""
+        if not self._loaded or self.closed.is_set():
+            return
+        if self._deferred_events or not self._served.has_lease:
+            self._deferred_events.append(event)
+            if len(self._deferred_events) == 1:
+                self._set_timer()
+        else:
+            self._process_event(event)
+
+    def _process_event(self, event: CoordinatorEvent[MachineT]) -> None:
+        key = event.key
+        for step in event.steps(self.machine, self._now()):
+            self._perform(step, key)
+        self._schedule(key)
 
     def append_marker(self, append: MarkerAppend) -> Appended:
         """Append a transaction marker. The machine applies it when it is committed, before anybody who waits for that
@@ -348,17 +384,24 @@ class CoordinatorShard(Generic[MachineT]):
             self._set_timer()
 
     def _set_timer(self) -> None:
-        """Restart the one timer for the earliest of all deadlines."""
+        """Restart the one timer for the earliest of all deadlines, or for the deferred events."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        first_ms = self._deadlines.first_ms
+        now_ms = self._clock.now_ms()
+        first_ms = now_ms if self._deferred_events else self._deadlines.first_ms
         if first_ms is not None:
-            wait_s = max(first_ms - self._clock.now_ms(), 0) / 1000
+            wait_s = max(first_ms - now_ms, 0) / 1000
             self._timer = asyncio.get_running_loop().call_later(wait_s + 0.001, self._expire_due)
 
     def _expire_due(self) -> None:
+        if not self._served.has_lease:
+            self._timer = asyncio.get_running_loop().call_later(LEASE_CHECK_S, self._expire_due)
+            return
         self._timer = None
+        events, self._deferred_events = self._deferred_events, []
+        for event in events:
+            self._process_event(event)
         now = self._now()
         for key in self._deadlines.due(now.now_ms):
             # If the deadline was postponed, this does nothing.

@@ -12,6 +12,14 @@ it serves only while it has a *lease*: for a session timeout after each heartbea
 
 A fenced broker may neither lead nor be in an ISR. If the controller refuses its broker epoch, it registers again.
 
+On a starved host, a lease often lapses and is renewed a moment later, without any election. So a lapse has two steps:
+
+    lapsed   the broker accepts no request and starts no work, but appended records keep waiting for their commit,
+             and coordinators keep their state and timers
+    ended    after `GRACE_S` in which the process has run: waiting requests fail, and coordinators are unloaded
+
+Waiting is safe, because a commit depends on the ISR and the leader epoch, and not on the lease.
+
 This must never happen:
 
 - A broker still serves when the controller has found its lease expired (bugs.md I7). So the broker counts from the
@@ -24,6 +32,7 @@ This must never happen:
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from enum import Enum
@@ -52,6 +61,16 @@ CLOCKS_WAIT_MS = 2000
 LOST_CLUSTER_S = 2.0
 URGENT_S = 0.05
 """The heartbeat interval of a broker that waits to be unfenced or to finish a controlled shutdown."""
+GRACE_S, GRACE_STEPS = 2.0, 20
+"""How long a lapsed lease may return before it ends. A stall of the process, however long, counts as only one step."""
+FREQUENT_LAPSES, FREQUENT_LAPSES_MS = 3, 600_000
+"""This many lapses within this time cause a warning, which is not repeated within that time."""
+
+
+class _LeaseState(Enum):
+    """The state that the callbacks have last reported."""
+
+    HELD, LAPSED, ENDED = range(3)
 
 
 class _Phase(Enum):
@@ -76,8 +95,10 @@ class BrokerLease:
     ) -> None:
         self.on_begin: Callbacks[()] = Callbacks()
         """Runs when `holds` has become true."""
-        self.on_end: Callbacks[()] = Callbacks()
+        self.on_lapse: Callbacks[()] = Callbacks()
         """Runs when `holds` has become false."""
+        self.on_end: Callbacks[()] = Callbacks()
+        """Runs when a lapsed lease was not renewed in time."""
         self.on_service: Callbacks[bool] = Callbacks()
         """Runs with the new value of `in_service`."""
         self.on_registration: Callbacks[()] = Callbacks()
@@ -111,8 +132,10 @@ class BrokerLease:
         self._is_metadata_behind = False
         self.is_disk_stalled = False
         self._heartbeat_due = asyncio.Event()
-        self._held = False
-        """The value of `holds` that the callbacks have last reported."""
+        self._state = _LeaseState.ENDED
+        self._grace_steps = 0
+        self._lapses_ms: deque[int] = deque(maxlen=FREQUENT_LAPSES)
+        self._next_lapse_warning_ms = 0
         self.in_service = False
         """Whether other nodes count on this broker: it has a lease, is not fenced, and has not asked to be."""
         self._end_changed = asyncio.Event()
@@ -144,6 +167,15 @@ class BrokerLease:
         return self._held and not self._wants_fence and self.is_only_voter()
 
     @property
+    def has_ended(self) -> bool:
+        """Whether the lease has lapsed and was not renewed in time, so that no request may wait here any more."""
+        return self._state is _LeaseState.ENDED and not self.holds
+
+    @property
+    def _held(self) -> bool:
+        return self._state is _LeaseState.HELD
+
+    @property
     def left_ms(self) -> int:
         """Return how long the lease lasts at least, unless it is renewed; 0 without a lease."""
         return max(self._end_ms - self._now_ms(), 1) if self.holds else 0
@@ -162,8 +194,8 @@ class BrokerLease:
 
     @property
     def expired_ms(self) -> int:
-        """Return how long ago the lease has ended; 0 while it holds."""
-        return 0 if self.holds else self._now_ms() - self._end_ms
+        """Return how long this broker has had no lease; 0 unless the lease `has_ended`."""
+        return self._now_ms() - self._end_ms if self.has_ended else 0
 
     @property
     def has_lost_cluster(self) -> bool:
@@ -275,6 +307,7 @@ class BrokerLease:
     def _fence_request_changed(self) -> None:
         self._fence_request_ms = self._now_ms()
         self._update_in_service()
+        self._end_changed.set()
         self._heartbeat_due.set()
 
     def _update_in_service(self) -> None:
@@ -286,21 +319,59 @@ class BrokerLease:
             self.on_service.run(in_service)
 
     async def _watch_end(self) -> None:
-        """Run the callbacks when the lease begins and ends, for tasks that depend on it."""
+        """Run the callbacks when the lease begins, lapses and ends, for tasks that depend on it."""
         while True:
-            if self.holds is not self._held:
-                self._held = not self._held
-                if not self._held and not self._leaving:
-                    self._logged_expiry = True
-                    log.warning("lease expired", effect="this node rejects reads and writes until it is renewed")
-                (self.on_begin if self._held else self.on_end).run()
-                self._update_in_service()
-            # If the lease was renewed meanwhile, check again when it would have ended.
-            left_s = (self._end_ms + 1 - self._now_ms()) / 1000
-            with suppress(TimeoutError):
-                async with asyncio.timeout((left_s if left_s > 0 else URGENT_S) if self._held else None):
+            self._update_state()
+            try:
+                async with asyncio.timeout(self._next_check_s()):
                     await self._end_changed.wait()
+            except TimeoutError:
+                self._grace_steps -= 1
             self._end_changed.clear()
+
+    def _next_check_s(self) -> float | None:
+        match self._state:
+            case _LeaseState.HELD:
+                # If the lease was renewed meanwhile, check again when it would have lapsed.
+                left_s = (self._end_ms + 1 - self._now_ms()) / 1000
+                return left_s if left_s > 0 else URGENT_S
+            case _LeaseState.LAPSED:
+                return GRACE_S / GRACE_STEPS
+            case _LeaseState.ENDED:
+                return None
+
+    def _update_state(self) -> None:
+        if self.holds is not self._held:
+            if self._held:
+                self._state, self._grace_steps = _LeaseState.LAPSED, GRACE_STEPS
+                self._log_lapse()
+                self.on_lapse.run()
+            else:
+                self._state = _LeaseState.HELD
+                self.on_begin.run()
+            self._update_in_service()
+        # A broker that asks to be fenced loses its partitions even if the lease returns.
+        if self._state is _LeaseState.LAPSED and (self._grace_steps <= 0 or self._wants_fence):
+            self._state = _LeaseState.ENDED
+            self.on_end.run()
+
+    def _log_lapse(self) -> None:
+        if self._leaving:
+            return
+        self._logged_expiry = True
+        log.warning("lease expired", effect="this node rejects reads and writes until it is renewed")
+        now_ms = self._now_ms()
+        self._lapses_ms.append(now_ms)
+        is_frequent = len(self._lapses_ms) == FREQUENT_LAPSES and now_ms - self._lapses_ms[0] < FREQUENT_LAPSES_MS
+        if is_frequent and now_ms >= self._next_lapse_warning_ms:
+            self._next_lapse_warning_ms = now_ms + FREQUENT_LAPSES_MS
+            log.warning(
+                "the lease expires repeatedly",
+                times=FREQUENT_LAPSES,
+                within_s=(now_ms - self._lapses_ms[0]) // 1000,
+                hint=f"give the nodes more CPU, or raise broker.session.timeout.ms (now {self._session_timeout_ms}) "
+                "on all of them",
+            )
 
     async def _wait_for_next_heartbeat(self) -> None:
         """Wait until the next heartbeat is due, counted from the last one whether it was answered or not."""
@@ -362,7 +433,7 @@ class BrokerLease:
         )
         sent_ms = self._now_ms()
         try:
-            reply = await self._controller.call(request, self._session_timeout_ms / 2000)
+            reply = await self._controller.call(request, self._session_timeout_ms / 1000)
         except OttlaError as error:
             if request.broker_epoch != self._incarnation.broker_epoch or self._is_overtaken(sent_ms):
                 return

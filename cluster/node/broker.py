@@ -417,6 +417,7 @@ class Broker:
         self.clock.on_compared.add(self.housekeeping.correct_times)
         self.lease.on_registration.add(self.replicas.registered_again)
         self.lease.on_begin.add(self.follower.lease_began)
+        self.lease.on_lapse.add(self.replicas.lease_lapsed)
         self.lease.on_end.add(self.replicas.lease_ended)
         self.lease.on_service.add(self.messaging.deliveries.service_changed)
         self.lease.on_health.add(self.replicas.health_changed)

@@ -372,6 +372,11 @@ class ReplicaManager:
         if self._proposals.set_health(health, self.node_id):
             self._health_changed.set()
 
+    def lease_lapsed(self) -> None:
+        """Wake all waiting reads, which then fail. Unlike an append, a read can be repeated without harm."""
+        for partition in self.partitions.values():
+            partition.wake_readers()
+
     def lease_ended(self) -> None:
         """Fail all waiting requests, so that clients look for another leader at once."""
         for partition in self.partitions.values():

@@ -39,6 +39,11 @@ class ServedPartitions:
         self._replicas = replicas
         self._authorizer = authorizer
 
+    @property
+    def has_lease(self) -> bool:
+        """Whether this broker may serve any partition now."""
+        return self._lease.holds
+
     def request_flush(self, partition: Partition) -> SyncRound | None:
         """Make the appended records durable with the next group commit, and return it; None if they need none."""
         self._replicas.request_flush(partition)

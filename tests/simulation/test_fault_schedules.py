@@ -7,6 +7,7 @@ import pytest
 
 from ottla.chaos.scenario import FaultRule
 from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.failover.broker_lease import GRACE_S
 from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL, ACKS_LEADER, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
@@ -151,7 +152,9 @@ async def test_a_leader_redirects_waiting_requests_when_its_lease_ends() -> None
         reading = tasks.create_task(
             old.fetch.fetch(ANYBODY, [FetchPosition(TOPIC, 0, 1, -1, 1)], max_wait_s=30.0, min_bytes=1, max_bytes=1)
         )
-    assert loop.time() - cut_s <= old.config.broker_session_timeout_ms / 1000 + 0.01
+        await reading
+        assert loop.time() - cut_s <= old.config.broker_session_timeout_ms / 1000 + 0.01
+    assert loop.time() - cut_s <= old.config.broker_session_timeout_ms / 1000 + GRACE_S + 0.01
     assert isinstance(producing.result(), NotLeaderOrFollowerError)
     assert isinstance(reading.result()[0].error, NotLeaderOrFollowerError)
     cluster.heal_all()

@@ -48,7 +48,7 @@ async def stall(cluster: SimCluster, node: int, seconds: float) -> None:
 async def test_the_only_voter_keeps_its_lease_through_a_stall(sessions: float) -> None:
     cluster = await start(1, nodes=1)
     broker, ends = await leading(cluster), list[None]()
-    broker.lease.on_end.add(lambda: ends.append(None))
+    broker.lease.on_lapse.add(lambda: ends.append(None))
     offset = broker.image.offset
     await stall(cluster, 1, sessions * SESSION_S)
     await produce(broker, ACKS_ALL, 1.0)

@@ -42,7 +42,7 @@ class RequestResponder(Protocol):
 
     @property
     def lease_expired_s(self) -> Callable[[], float]:
-        """Returns how long ago this node's lease has ended; 0 while it holds."""
+        """Returns how long this node has had no lease; 0 until the lease has ended for good."""
         ...
 
     def header(self, frame: memoryview) -> RequestHeader:

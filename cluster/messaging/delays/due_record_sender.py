@@ -7,7 +7,6 @@ their request ids, so the topic's leader recognizes duplicates.
 import asyncio
 from contextlib import suppress
 
-from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext, PartitionDelivery
@@ -45,11 +44,10 @@ class DueRecordSender:
         """Start deliveries. Returns the seconds until the next check, or None to wait for the alarm."""
         first_ms = None
         for shard in self._leader.runtime.shards():
-            try:
-                machine = shard.require_loaded()
-            except CoordinatorError:
+            if not shard.is_loaded or shard.closed.is_set():
                 # The alarm is set when it is loaded.
                 continue
+            machine = shard.machine
             while (next_ms := machine.first_due_ms) is not None:
                 now_ms = self._clock.wall_ms()
                 if next_ms > now_ms:

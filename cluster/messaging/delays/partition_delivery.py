@@ -83,7 +83,7 @@ class PartitionDelivery:
         """Run until nothing waits or another node coordinates the partition."""
         while self.waiting and not self._shard.closed.is_set():
             moved = False
-            if self._has_leader():
+            if self._shard.has_lease and self._has_leader():
                 async with self._context.send_slots:
                     try:
                         moved = await self._send()
@@ -115,6 +115,8 @@ class PartitionDelivery:
         sent, batches = await self._repartition_moved(read, topic)
         if not sent:
             return True
+        # The steps above may have taken long. Without a lease, another node may have delivered these records.
+        self._shard.require_loaded()
         now_ms = self._context.clock.wall_ms()
         for pending in sent:
             # The records may arrive even if the answer is lost.

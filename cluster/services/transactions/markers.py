@@ -175,13 +175,17 @@ class MarkerSender:
     async def _attempt(
         self, shard: TransactionShard, decision: Decision, missing: set[TopicPartition], _timeout_s: float
     ) -> None:
-        """Send the missing markers once, and complete the transaction if all are written."""
+        """Send the missing markers once, and complete the transaction if all are written.
+
+        Raises OttlaError, also while this broker has no lease.
+        """
         metadata = decision.metadata
         append = MarkerAppend(Marker(metadata.producer, metadata.state.is_commit, shard.leader_epoch), decision.offset)
         async with self._attempts:
             if shard.closed.is_set():
                 return
             leaders = await self._by_leader(missing)
+            shard.require_loaded()
             errors = await asyncio.gather(
                 *(self._send(leader, WriteMarkers(append, targets), missing) for leader, targets in leaders.items())
             )

@@ -81,6 +81,15 @@ class Add(NamedTuple):
         return CoordinatorStep(records=[Kept(self.key, number)]).answer(pending_reply, number)
 
 
+class Reset(NamedTuple):
+    """An event that deletes a counter."""
+
+    key: str
+
+    def steps(self, _machine: Numbers, _now: Timestamps) -> Iterator[CoordinatorStep[Kept]]:
+        yield CoordinatorStep(records=[Kept(self.key, 0)])
+
+
 class Node:
     """A single broker that leads the only partition of the counters' topic."""
 
@@ -88,7 +97,7 @@ class Node:
         self.partition = partition or replica(1)
         if partition is None:
             lead(self.partition, 1, isr=(1,), min_isr=1)
-        self.flushes = True
+        self.flushes = self.has_lease = True
         self.runtime = CoordinatorRuntime[Numbers](TOPIC, self, self, self, LoopSetClock())
         self.runtime.roles_changed(IMAGE)
 
@@ -172,6 +181,56 @@ def test_waiting_requests_are_redirected_when_the_lease_ends() -> None:
         node.runtime.lease_ended()
         with pytest.raises(NotCoordinatorError):
             await asking
+
+    on_node(work)
+
+
+def test_without_a_lease_a_shard_completes_its_appends_and_starts_nothing() -> None:
+    async def work(node: Node) -> None:
+        shard = node.runtime.shard("a")
+        await shard.call(Add("b"))
+        node.flushes = False
+        adding = asyncio.create_task(shard.call(Add("a")))
+        await asyncio.sleep(LOAD_S)
+        node.flushes, node.has_lease = True, False
+        flush(node.partition)
+        assert await adding == 1
+        with pytest.raises(NotCoordinatorError, match="expired lease"):
+            await shard.call(Add("a"))
+        shard.submit_event(Reset("b"))
+        await asyncio.sleep(LOAD_S)
+        assert shard.machine.known == {"a": 1, "b": 1}
+        node.has_lease = True
+        await asyncio.sleep(LOAD_S)
+        assert shard.machine.known == {"a": 1, "b": 0}
+
+    on_node(work)
+
+
+def test_a_deadline_that_passes_without_a_lease_fires_when_the_lease_returns() -> None:
+    async def work(node: Node) -> None:
+        shard = node.runtime.shard("a")
+        await shard.call(Add("a"))
+        node.has_lease = False
+        await asyncio.sleep(MAX_WAIT_MS / 1000 + 1)
+        assert shard.machine.known == {"a": 1}
+        node.has_lease = True
+        await asyncio.sleep(LOAD_S)
+        assert shard.machine.known == {"a": 0}
+
+    on_node(work)
+
+
+def test_a_shard_that_opens_without_a_lease_waits_for_it() -> None:
+    async def work(node: Node) -> None:
+        node.has_lease = False
+        node.runtime.lease_ended()
+        node.runtime.roles_changed(IMAGE)
+        await asyncio.sleep(LOAD_S)
+        assert not node.runtime.shard("a").is_loaded
+        node.has_lease = True
+        await asyncio.sleep(LOAD_S)
+        assert node.runtime.shard("a").is_loaded
 
     on_node(work)
 

@@ -8,7 +8,7 @@ import pytest
 import structlog.testing
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock, LocalSystemClock
-from ottla.cluster.failover.broker_lease import MAX_HEARTBEATS_IN_FLIGHT, BrokerLease
+from ottla.cluster.failover.broker_lease import FREQUENT_LAPSES_MS, GRACE_S, MAX_HEARTBEATS_IN_FLIGHT, BrokerLease
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.degradation import Measurements
 from ottla.kraft.metadata.errors import (
@@ -108,7 +108,7 @@ def made(controller: Controller) -> BrokerLease:
     lease.is_only_voter = lease.has_damage = lambda: False
     lease.measure = Measurements
     lease.on_registration.add(lambda: controller.told.append(controller.broker_epoch))
-    for turn in (lease.on_begin, lease.on_end):
+    for turn in (lease.on_begin, lease.on_lapse):
         turn.add(lambda: controller.turned.append(lease.holds))
     return lease
 
@@ -128,9 +128,7 @@ def test_a_lease_ends_with_the_session_when_nobody_confirms_it() -> None:
 
 
 @pytest.mark.parametrize("deposed", [True, False])
-def test_the_end_and_the_start_of_a_lease_are_reported_at_once(deposed: bool) -> None:
-    """A producer that waits for an acknowledgement must learn that none will come."""
-
+def test_the_lapse_and_the_start_of_a_lease_are_reported_at_once(deposed: bool) -> None:
     async def work(lease: BrokerLease, controller: Controller) -> None:
         await asyncio.sleep(3 * SESSION_MS / 1000)
         assert controller.turned == [True]
@@ -144,6 +142,64 @@ def test_the_end_and_the_start_of_a_lease_are_reported_at_once(deposed: bool) ->
         await until(lambda: lease.holds, 5.0, "another lease")
         await asyncio.sleep(0.002)
         assert controller.turned == [True, False, True]
+
+    run(work)
+
+
+async def lapse(lease: BrokerLease, controller: Controller, seconds: float) -> None:
+    """Keep the controller silent until the lease has been gone for this long, and wait for its renewal."""
+    controller.refusal = OttlaError("silence")
+    await until(lambda: not lease.holds, 5.0, "a lapse")
+    await asyncio.sleep(seconds)
+    controller.refusal = None
+    await until(lambda: lease.holds, 5.0, "another lease")
+
+
+def test_a_lease_ends_only_if_one_lapse_outlasts_the_grace_period() -> None:
+    async def work(lease: BrokerLease, controller: Controller) -> None:
+        ends: list[bool] = []
+        lease.on_end.add(lambda: ends.append(lease.has_ended))
+        for _ in range(3):
+            await lapse(lease, controller, 0.8 * GRACE_S)
+        assert ends == []
+        await lapse(lease, controller, 1.1 * GRACE_S)
+        assert (ends, lease.has_ended) == ([True], False)
+
+    run(work)
+
+
+def test_a_failed_disk_ends_a_lapsed_lease_at_once() -> None:
+    async def work(lease: BrokerLease, controller: Controller) -> None:
+        controller.refusal = OttlaError("silence")
+        await until(lambda: not lease.holds, 5.0, "a lapse")
+        assert not lease.has_ended
+        lease.give_up()
+        await asyncio.sleep(0.002)
+        assert lease.has_ended
+
+    run(work)
+
+
+@pytest.mark.parametrize(("pause_ms", "warnings"), [(1000, 1), (FREQUENT_LAPSES_MS // 2, 0)])
+def test_frequent_lapses_cause_one_warning_with_the_remedies(pause_ms: int, warnings: int) -> None:
+    async def work(lease: BrokerLease, controller: Controller) -> None:
+        with structlog.testing.capture_logs() as lines:
+            for _ in range(5):
+                await lapse(lease, controller, 0.1)
+                await asyncio.sleep(pause_ms / 1000)
+        hints = [line["hint"] for line in lines if line["event"] == "the lease expires repeatedly"]
+        assert len(hints) == warnings
+        assert all("more CPU" in hint and "broker.session.timeout.ms" in hint for hint in hints)
+
+    run(work)
+
+
+def test_a_response_after_more_than_half_a_session_renews_the_lease() -> None:
+    async def work(lease: BrokerLease, controller: Controller) -> None:
+        controller.refusal = OttlaError("silence")
+        await until(lambda: not lease.holds, 5.0, "a lapse")
+        controller.refusal, controller.delay_s = None, 0.6 * SESSION_MS / 1000
+        await until(lambda: lease.holds, 5.0, "another lease")
 
     run(work)
 
@@ -179,7 +235,7 @@ def test_controller_silence_and_its_end_are_reported_once() -> None:
 
 @pytest.mark.parametrize(("leaving", "lines"), [(False, ["lease expired", "lease renewed"]), (True, [])])
 def test_a_short_expiry_is_reported_unless_the_node_stops(leaving: bool, lines: list[str]) -> None:
-    """A short expiry fails the waiting appends, so the log must explain the errors that clients see."""
+    """A short expiry makes requests fail, so the log must explain the errors that clients see."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
         with structlog.testing.capture_logs() as said:

@@ -46,16 +46,20 @@ class Node:
     """A shard alone with its replica, on simulated time. The log commits a moment after it is appended."""
 
     def __init__(self, partition: Partition | None = None, **settings: Any) -> None:
+        self.has_lease = True
         self.partition = partition or replica(1)
         if partition is None:
             lead(self.partition, 1, isr=(1,), min_isr=1)
         self.coordinator = Coordinator(GroupSettings(**settings), random.Random(1))
         self.coordinator.update_topics(Harness({"t": 3}).topics)
-        self.shard = CoordinatorShard(self.partition, self.coordinator, self, LoopSetClock())
+        self.shard = CoordinatorShard(self.partition, self.coordinator, self, self, LoopSetClock())
 
     @property
     def partitions(self) -> dict[TopicIdPartition, Partition]:
         return {self.partition.identity: self.partition}
+
+    def serve(self, _topic: str, _index: int) -> Partition:
+        return self.partition
 
     def request_flush(self, partition: Partition) -> None:
         asyncio.get_running_loop().call_later(0.001, flush, partition)
