@@ -44,6 +44,7 @@ TRUNCATED_SUFFIX = f"-truncated{STRAY_SUFFIX}"
 META_VERSION = 1
 MAX_CONCURRENT_CLOSES = 8
 _NAME_MAX = 255
+LOGS_PER_JOB = 100
 _LOG_FOLDER = re.compile(r".+-\d+")
 
 
@@ -160,22 +161,17 @@ class LogDirectory:
         UnknownFormatError: such a log is not damaged, and must not be replaced.
         """
         self.loaded_ms = now_ms
+        folders = []
         for folder in self.disk.list(""):
             if folder.endswith(DELETED_SUFFIX):
                 self._remove_later(folder)
-                continue
-            try:
-                if not _LOG_FOLDER.fullmatch(folder) or folder == METADATA_FOLDER:
-                    continue
-                if identity := self.identity_of(folder):
-                    synced_offset = (high_watermarks or {}).get((identity.topic_id, identity.partition), 0)
-                    await self._open_log(folder, identity, config_for(identity), now_ms, synced_offset)
-                elif SegmentFiles(self.disk, folder).were_used():
-                    raise UnreadableFileError(f"{folder}/{IDENTITY_FILE} was removed by another program")
-            except formats.UnknownFormatError as error:
-                raise formats.UnknownFormatError(f"the log {folder} is from a newer release: {error}") from None
-            except OttlaError as error:
-                self.failed[folder] = error
+            elif _LOG_FOLDER.fullmatch(folder) and folder != METADATA_FOLDER:
+                folders.append(folder)
+        # This needs a thread, because after a crash everything since the last checkpoint is read. Changing threads
+        # costs more than opening a small log, so each job opens many.
+        for first in range(0, len(folders), LOGS_PER_JOB):
+            group = folders[first : first + LOGS_PER_JOB]
+            await self.disk.work(partial(self._open_logs, group, config_for, high_watermarks or {}))
         await self._flush(list(self.logs.values()))
         unchanged = self._log_ends().items() & self.clean_stop.ends.items()
         self.clean_stop = self.clean_stop._replace(ends=dict(unchanged))
@@ -198,30 +194,41 @@ class LogDirectory:
                 raise UnreadableFileError(f"{path} is damaged: {error}") from error
         return None
 
-    async def _open_log(
-        self, folder: str, identity: LogIdentity, config: LogConfig, now_ms: int, synced_offset: int
-    ) -> PartitionLog:
+    def _open_logs(
+        self,
+        folders: Sequence[str],
+        config_for: Callable[[LogIdentity], LogConfig],
+        high_watermarks: Mapping[tuple[str, int], int],
+    ) -> None:
+        for folder in folders:
+            try:
+                if identity := self.identity_of(folder):
+                    synced_offset = high_watermarks.get((identity.topic_id, identity.partition), 0)
+                    self._open_log(folder, identity, config_for(identity), synced_offset)
+                elif SegmentFiles(self.disk, folder).were_used():
+                    raise UnreadableFileError(f"{folder}/{IDENTITY_FILE} was removed by another program")
+            except formats.UnknownFormatError as error:
+                raise formats.UnknownFormatError(f"the log {folder} is from a newer release: {error}") from None
+            except OttlaError as error:
+                self.failed[folder] = error
+
+    def _open_log(self, folder: str, identity: LogIdentity, config: LogConfig, synced_offset: int) -> None:
         key = LogKey(identity.topic_id, identity.partition)
         if key in self.logs:
             raise DataDirectoryError(
                 f"{folder} and {self.logs[key].folder} both hold partition {identity.partition} of topic "
                 f"{identity.topic_id}"
             )
-        # This needs a thread, because after a crash everything since the last checkpoint is read.
-        log = await self.disk.work(
-            lambda: PartitionLog.open(
-                self.disk,
-                folder,
-                config,
-                clean=self.was_clean,
-                now_ms=now_ms,
-                repairable=True,
-                synced_offset=synced_offset,
-            )
+        self.logs[key] = PartitionLog.open(
+            self.disk,
+            folder,
+            config,
+            clean=self.was_clean,
+            now_ms=self.loaded_ms,
+            repairable=True,
+            synced_offset=synced_offset,
         )
-        self.logs[key] = log
         self.identities[key] = identity
-        return log
 
     async def _flush(self, logs: list[PartitionLog]) -> None:
         dirty = [log for log in logs if log.dirty]
