@@ -2,8 +2,9 @@
 
 A full collection visits all live objects and blocks the event loop: half a second and more with 10,000 subscriptions,
 which costs a node its lease. So objects that have survived a long collection are frozen, and later collections skip
-them. Reference counting still frees them; only reference cycles stay until the next unfrozen collection, which runs
-after a while or when many objects have been frozen. Cancelled calls leave such cycles, some kilobytes each.
+them. Reference counting still frees them; only reference cycles stay until all objects are collected again. Cancelled
+calls leave such cycles, some kilobytes each. Collecting all objects stops a large node for half a second, so it does
+that only when its memory has grown. A small node also does it every hour.
 
 Python starts a collection when many more objects were created than freed. Thousands of streams keep replacing their
 objects, so collections would be rare and long. Therefore a node starts them itself, at short intervals.
@@ -14,25 +15,20 @@ import gc
 import sys
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Protocol
+from typing import Any, NamedTuple
+
+import psutil
 
 INTERVAL_S = 0.25
 IDLE_INTERVAL_S = 1.0
 """Interval while so few objects are created that Python itself has not collected anything in the meantime."""
 LONG_PAUSE_S = 0.0007
-UNFREEZE_S = 3600.0
-"""Longest time between two collections of all objects, including the frozen ones."""
-UNFREEZE_OBJECTS = 1_000_000
-"""This many additional objects, half of them frozen, cause an earlier full collection: some 200 MB of garbage."""
+PERIOD_S, MAX_PERIODIC_PAUSE_S = 3600.0, 0.05
+"""How often all objects are collected without a need, as long as that takes less than this pause."""
+NEW_NODE_PAUSE_S = 0.02
+"""How long it takes to collect all objects of a node that has not opened its logs yet."""
+DEFAULT_GROWTH_BYTES = 200 << 20
 FULL = 2
-
-
-class GarbageCollector(Protocol):
-    """The functions of the module `gc` that are used here."""
-
-    def freeze(self) -> None: ...
-    def unfreeze(self) -> None: ...
-    def get_freeze_count(self) -> int: ...
 
 
 class CollectionPauses:
@@ -41,47 +37,35 @@ class CollectionPauses:
     It must not list objects: the list would refer to tuples that other threads are still building, which then fail.
     """
 
-    def __init__(
-        self, collector: GarbageCollector, now_s: Callable[[], float], allocated_blocks: Callable[[], int]
-    ) -> None:
-        self._collector = collector
+    def __init__(self, freeze: Callable[[], None], now_s: Callable[[], float]) -> None:
+        self._freeze = freeze
         self._now_s = now_s
-        self._allocated_blocks = allocated_blocks
         self._began_s = 0.0
-        # When objects were first frozen after the last `unfreeze`, and how many they were.
-        self._frozen_s: float | None = None
-        self._first_frozen = 0
-        # The fewest memory blocks since the frozen objects were last counted. Most objects take at least one.
-        self._fewest_blocks = 0
 
     def __call__(self, phase: str, info: Mapping[str, Any]) -> None:
         """Handle the start or the end of a collection."""
         if info["generation"] != FULL:
             return
-        now_s = self._now_s()
         if phase == "start":
-            self._began_s = now_s
-            return
-        took_long = now_s - self._began_s > LONG_PAUSE_S
-        if self._frozen_s is not None and self._must_unfreeze(self._frozen_s, now_s):
-            self._frozen_s = None
-            self._collector.unfreeze()
-        elif took_long:
-            self._collector.freeze()
-            if self._frozen_s is None:
-                self._frozen_s, self._fewest_blocks = now_s, self._allocated_blocks()
-                self._first_frozen = self._collector.get_freeze_count()
+            self._began_s = self._now_s()
+        elif self._now_s() - self._began_s > LONG_PAUSE_S:
+            self._freeze()
 
-    def _must_unfreeze(self, frozen_s: float, now_s: float) -> bool:
-        if now_s - frozen_s > UNFREEZE_S:
+
+class LastCollection(NamedTuple):
+    """The process just after all its objects were collected. blocks: its allocated memory blocks."""
+
+    ended_s: float
+    took_s: float
+    resident_bytes: int
+    blocks: int
+
+    def must_repeat(self, now_s: float, resident: int, memory_limit: int | None, blocks: Callable[[], int]) -> bool:
+        """Return whether to collect all objects again, given the resident memory and its limit in bytes."""
+        if resident - self.resident_bytes >= (memory_limit // 8 if memory_limit else DEFAULT_GROWTH_BYTES):
             return True
-        blocks = self._allocated_blocks()
-        self._fewest_blocks = min(self._fewest_blocks, blocks)
-        if blocks - self._fewest_blocks <= UNFREEZE_OBJECTS:
-            return False
-        # The new blocks may be strings and numbers. Counting takes a tenth of a second.
-        self._fewest_blocks = blocks
-        return self._collector.get_freeze_count() > self._first_frozen + UNFREEZE_OBJECTS // 2
+        # The pause grows with the number of objects.
+        return now_s - self.ended_s >= PERIOD_S and self.took_s * max(1, blocks() / self.blocks) < MAX_PERIODIC_PAUSE_S
 
 
 def keep_pauses_short() -> None:
@@ -89,13 +73,29 @@ def keep_pauses_short() -> None:
     # Objects created by imports live as long as the process.
     gc.collect()
     gc.freeze()
-    gc.callbacks.append(CollectionPauses(gc, time.perf_counter, sys.getallocatedblocks))
+    gc.callbacks.append(CollectionPauses(gc.freeze, time.perf_counter))
 
 
-async def collect_often() -> None:
-    """Collect garbage at short intervals until cancelled."""
-    quiet = False
+async def collect_often(memory_limit: int | None) -> None:
+    """Collect garbage at short intervals until cancelled. `memory_limit` is the node's, in bytes."""
+    loop, process, quiet = asyncio.get_running_loop(), psutil.Process(), False
+    last = LastCollection(loop.time(), NEW_NODE_PAUSE_S, process.memory_info().rss, sys.getallocatedblocks())
+
+    def resident_bytes() -> int:
+        try:
+            return process.memory_info().rss
+        except OSError:
+            # The process is out of file descriptors. The next check will see any growth.
+            return last.resident_bytes
+
     while True:
         await asyncio.sleep(IDLE_INTERVAL_S if quiet else INTERVAL_S)
         quiet = not any(gc.get_count()[1:])
-        gc.collect()
+        if last.must_repeat(loop.time(), resident_bytes(), memory_limit, sys.getallocatedblocks):
+            began_s = time.perf_counter()
+            gc.unfreeze()
+            gc.collect()
+            took_s = time.perf_counter() - began_s
+            last = LastCollection(loop.time(), took_s, resident_bytes(), sys.getallocatedblocks())
+        else:
+            gc.collect()

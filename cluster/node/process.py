@@ -68,6 +68,7 @@ def run_configured_node(
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
     from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks
     from ottla.cluster.logging.setup import configure
+    from ottla.cluster.settings.cgroup_limits import memory_share
     from ottla.common.concurrency import run_until_first_ends
 
     configure(settings.log_level, settings.log_format, None if host is None else settings.node_id)
@@ -100,7 +101,8 @@ def run_configured_node(
             loop.add_signal_handler(number, stop)
         try:
             supervision = [] if platform is None else [platform.supervise(node.serving)]
-            await run_until_first_ends(node.run_node(), collect_often(), return_free_pages(), *supervision)
+            collections = collect_often(memory_share(settings))
+            await run_until_first_ends(node.run_node(), collections, return_free_pages(), *supervision)
         except Exception as error:  # noqa: BLE001 - any error is reported to the user
             report_failure(error)
             _exit(1)

@@ -1,90 +1,64 @@
-"""A slow full garbage collection happens once."""
+"""A slow full garbage collection happens once, and again only when memory has grown."""
 
 import asyncio
+import errno
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 
 from ottla.cluster.event_loop.garbage import (
     FULL,
     LONG_PAUSE_S,
-    UNFREEZE_OBJECTS,
-    UNFREEZE_S,
+    PERIOD_S,
     CollectionPauses,
+    LastCollection,
     collect_often,
 )
 from ottla.lab.loop import simulate
 
-
-class Process:
-    """A fake clock and a fake garbage collector."""
-
-    def __init__(self) -> None:
-        self.now_s = 100.0
-        self.did: list[str] = []
-        self.frozen = 80_000
-        self.new = 0
-        self.pauses = CollectionPauses(self, lambda: self.now_s, lambda: self.frozen + self.new)
-
-    def freeze(self) -> None:
-        self.did.append("freeze")
-        self.frozen += self.new
-        self.new = 0
-
-    def unfreeze(self) -> None:
-        self.did.append("unfreeze")
-
-    def get_freeze_count(self) -> int:
-        return self.frozen
-
-    def collect(self, took_s: float, generation: int = FULL) -> None:
-        """Simulate a collection that takes `took_s`."""
-        self.pauses("start", {"generation": generation})
-        self.now_s += took_s
-        self.pauses("stop", {"generation": generation})
+MB = 1 << 20
 
 
-def test_a_slow_collection_freezes_the_surviving_objects() -> None:
-    process = Process()
-    process.collect(LONG_PAUSE_S / 2)
-    process.collect(0.1, generation=1)
-    assert process.did == []
-    process.collect(0.1)
-    assert process.did == ["freeze"]
+@pytest.mark.parametrize(
+    ("took_s", "generation", "freezes"), [(LONG_PAUSE_S / 2, FULL, 0), (0.1, 1, 0), (0.1, FULL, 1)]
+)
+def test_a_slow_collection_freezes_the_surviving_objects(took_s: float, generation: int, freezes: int) -> None:
+    freeze = Mock()
+    pauses = CollectionPauses(freeze, iter([100.0, 100.0 + took_s]).__next__)
+    for phase in ("start", "stop"):
+        pauses(phase, {"generation": generation})
+    assert freeze.call_count == freezes
 
 
-def test_frozen_objects_are_scanned_once_after_a_while() -> None:
-    process = Process()
-    process.collect(0.1)
-    process.now_s += UNFREEZE_S / 2
-    process.collect(0.1)
-    process.now_s += UNFREEZE_S / 2
-    for _ in range(3):
-        process.collect(0.1)
-    assert process.did == ["freeze", "freeze", "unfreeze", "freeze", "freeze"]
+@pytest.mark.parametrize(("limit", "growth"), [(256 * MB, 32 * MB), (None, 200 * MB)])
+def test_all_objects_are_collected_when_memory_has_grown(limit: int | None, growth: int) -> None:
+    last = LastCollection(ended_s=0, took_s=0.5, resident_bytes=100 * MB, blocks=1000)
+    assert not last.must_repeat(1, 100 * MB + growth - 1, limit, lambda: 1000)
+    assert last.must_repeat(1, 100 * MB + growth, limit, lambda: 1000)
 
 
-def test_many_frozen_objects_cause_an_earlier_full_scan() -> None:
-    """Callers that disconnected during 100,000 calls used to leave 50 MB of garbage for an hour."""
-    process = Process()
-    process.collect(0.1)
-    process.new = UNFREEZE_OBJECTS
-    process.collect(0.1)
-    process.new = 1
-    process.collect(0.1)
-    for _ in range(3):
-        process.collect(0.1)
-    assert process.did == ["freeze"] * 2 + ["unfreeze"] + ["freeze"] * 3
+@pytest.mark.parametrize(
+    ("took_s", "blocks", "repeats"), [(0.04, 1000, True), (0.06, 1000, False), (0.06, 10, False), (0.02, 5000, False)]
+)
+def test_all_objects_are_collected_hourly_only_while_that_is_quick(took_s: float, blocks: int, repeats: bool) -> None:
+    last = LastCollection(ended_s=0, took_s=took_s, resident_bytes=100 * MB, blocks=1000)
+    assert not last.must_repeat(PERIOD_S - 1, 100 * MB, None, lambda: blocks)
+    assert last.must_repeat(PERIOD_S, 100 * MB, None, lambda: blocks) == repeats
 
 
-def test_freed_objects_do_not_count_as_frozen() -> None:
-    process = Process()
-    process.collect(0.1)
-    for _ in range(5):
-        process.new = UNFREEZE_OBJECTS // 2 + 1
-        process.collect(0.1)
-        process.frozen = 80_000
-    assert set(process.did) == {"freeze"}
+@pytest.mark.virtual_time
+async def test_growth_counts_from_the_last_collection_of_all_objects(monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes_mb = [100, 120, 132, 130, None, 161, 162, 100]
+    readings = [OSError(errno.EMFILE, "too many") if size is None else Mock(rss=size * MB) for size in sizes_mb]
+    memory_info, unfrozen_at = Mock(side_effect=[*readings, asyncio.CancelledError()]), list[int | None]()
+    monkeypatch.setattr("psutil.Process", lambda: Mock(memory_info=memory_info))
+    monkeypatch.setattr("gc.collect", Mock())
+    monkeypatch.setattr("gc.unfreeze", lambda: unfrozen_at.append(sizes_mb[memory_info.call_count - 1]))
+    with suppress(asyncio.CancelledError):
+        await collect_often(256 * MB)
+    monkeypatch.undo()
+    assert unfrozen_at == [132, 162]
 
 
 def test_an_idle_node_collects_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -95,7 +69,7 @@ def test_an_idle_node_collects_once_a_second(monkeypatch: pytest.MonkeyPatch) ->
         monkeypatch.setattr("gc.collect", lambda: collections.append(asyncio.get_running_loop().time()))
         with suppress(TimeoutError):
             async with asyncio.timeout(10):
-                await collect_often()
+                await collect_often(None)
         monkeypatch.undo()
 
     simulate(run())
