@@ -1,6 +1,7 @@
 """The programs and rights that tests name in the marker `needs`. `python -m tests.needs` prints the missing ones."""
 
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -51,6 +52,14 @@ def find_cgroup_root() -> str:
     return next((str(folder) for folder in folders if os.access(folder / "cgroup.subtree_control", os.W_OK)), "")
 
 
+def find_memory_cgroup() -> str:
+    """Return a control group in which this user can create groups with a memory limit, or ""."""
+    own = Path("/proc/self/cgroup")
+    version_1 = re.findall(r":memory:(.*)", own.read_text("ascii")) if own.exists() else []
+    folder = f"/sys/fs/cgroup/memory{version_1[0]}" if version_1 else "/sys/fs/cgroup"
+    return folder if os.access(f"{folder}/cgroup.procs", os.W_OK) else ""
+
+
 def _can_boot_hosts() -> bool:
     has_python = succeeds("/usr/bin/python3", "-c", "import ensurepip, tomllib")
     return has_python and bool(find_cgroup_root()) and _installed("systemctl", "curl", "openssl", "ps")
@@ -84,6 +93,7 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "linux": lambda: sys.platform == "linux",
     "loop-devices": can_mount,
     "loopback-addresses": _has_loopback_addresses,
+    "memory-cgroups": lambda: bool(find_memory_cgroup()),
     "network-namespaces": lambda: os.geteuid() == 0 and _installed("ip", "nft", "unshare"),
     "nginx": partial(_installed, "nginx"),
     "node": partial(_installed, "node", "npm"),

@@ -27,6 +27,7 @@ NIGHTLY = {
     "kubernetes": r"integration/kubernetes/",
     "console": r"integration/console/",
     "endurance": r"integration/(day|endurance)/",
+    "memory-limit": r"integration/memory_limit/",
     "churn": r"integration/churn/",
     "object-storage": r"integration/object_storage/",
     "upgrade": r"integration/(formats|upgrade)/",

@@ -17,7 +17,7 @@ from ottla.retries.core.dead_letter_records import (
 )
 from ottla.retries.core.redrive import RedrivenRecord
 from ottla.retries.ports import Logs, NewRecord, RecordGoneError
-from ottla.retries.record_lookup import RecordLookup
+from ottla.retries.record_lookup import CacheBudget, RecordLookup
 
 ABOUT_MAX = 10_000
 """The maximum number of dead letters that one record decides about."""
@@ -45,10 +45,14 @@ class SourcePartition(NamedTuple):
 class DeadLetterTopic:
     """Writes and reads dead letters, with their origin and reason, and the decisions about them."""
 
-    def __init__(self, logs: Logs, group: str) -> None:
+    def __init__(self, logs: Logs, group: str, cache_budget: CacheBudget | None = None) -> None:
         self._logs = logs
         self.topic = topic_names.dead_letters(group)
-        self._copies = RecordLookup(logs, self.topic, 0)
+        self._copies = RecordLookup(logs, self.topic, 0, cache_budget)
+
+    def clear_cache(self) -> None:
+        """Release the memory of the dead letters that were read."""
+        self._copies.clear()
 
     async def send_to_dead_letters(
         self, source: SourcePartition, record: Record, reason: FailureReason, topic_id: str

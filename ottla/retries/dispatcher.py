@@ -26,7 +26,7 @@ from ottla.retries.core.retry_topics import due_ms
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.ports import DueClock, FencedError, Logs, OffsetCommits, RecordGoneError
 from ottla.retries.record_log_lines import RecordLogLines
-from ottla.retries.record_lookup import RecordLookup
+from ottla.retries.record_lookup import CacheBudget, RecordLookup
 from ottla.retries.retry_log import RetryLog
 
 log = logging.getLogger("ottla")
@@ -35,6 +35,8 @@ ORPHANED = FailureReason(message="its topic was deleted while it waited for a re
 REASON_MAX = 500
 """The length of the text in the retry log that says why a record failed."""
 KEY_SHOWN = 40
+WAITING_BYTES = 1200
+"""The memory for one record in the retry log, without its key."""
 EXPIRED = FailureReason(message="its time to live has passed", non_retryable=True)
 BROKEN_OFF = FailureReason(message="its consumer's stream ended each time before it was acknowledged")
 
@@ -53,6 +55,8 @@ class DispatchSettings(NamedTuple):
     process: ProcessCalls | None = None
     """The process in which the handlers run; None if it is not this one."""
     dead_letter_expired: bool = False
+    cache_budget: CacheBudget | None = None
+    """Limits the retry log's cache together with those of other partitions."""
 
 
 class PartitionState(NamedTuple):
@@ -92,7 +96,7 @@ class Dispatcher:
         self._dead_letters = dead_letters
         self._positions = positions
         self._clock = clock
-        self._retry_log = RetryLog(logs, source, clock)
+        self._retry_log = RetryLog(logs, source, clock, settings.cache_budget)
         self._engine = RetryEngine(settings.retry, RetryLogState(), 0, "", settings.limits)
         self.buffered = BufferedRecords()
         self.has_memory = True
@@ -343,6 +347,16 @@ class Dispatcher:
     def unacknowledged(self) -> int:
         """The number of records whose handlers have returned without settling them."""
         return self._engine.unacknowledged
+
+    @property
+    def waiting_bytes(self) -> int:
+        """The memory for tracking the records in the retry log. Their values stay on disk, but not their keys."""
+        return self._engine.waiting_for_retry * WAITING_BYTES + self._engine.key_bytes
+
+    @property
+    def has_retries(self) -> bool:
+        """Whether records wait in the retry log, or in memory until they are due."""
+        return bool(self._engine.waiting_for_retry) or self._engine.next_due_ms < NEVER_MS
 
     @property
     def room(self) -> int:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import OrderedDict
+from typing import Protocol
 
 from ottla.records.record import Record
 from ottla.retries.ports import Logs, RecordGoneError
@@ -12,17 +13,27 @@ RECORD_BYTES, HEADER_BYTES = 300, 150
 """The memory per record and per header, in addition to their content."""
 
 
+class CacheBudget(Protocol):
+    """Limits the memory of many caches together, by calling their `clear`."""
+
+    def cache_changed(self, cache: "RecordLookup", /) -> None:
+        """Count the new size of a cache."""
+        ...
+
+
 class RecordLookup:
     """Finds records by their offsets, and caches them: a record is often retried several times, and those after it are
     usually needed next.
     """
 
-    def __init__(self, logs: Logs, topic: str, partition: int) -> None:
+    def __init__(self, logs: Logs, topic: str, partition: int, budget: CacheBudget | None = None) -> None:
         self._logs = logs
         self._topic = topic
         self._partition = partition
         self._cache: OrderedDict[int, Record] = OrderedDict()
-        self._bytes = 0
+        self._budget = budget
+        self.size = 0
+        """The memory of the cached records, in bytes."""
         self._read_lock = asyncio.Lock()
 
     async def record(self, offset: int) -> Record:
@@ -42,10 +53,21 @@ class RecordLookup:
         for record in records:
             if record.offset not in self._cache:
                 self._cache[record.offset] = record
-                self._bytes += size_of(record)
-        while self._bytes > CACHE_BYTES:
-            self._bytes -= size_of(self._cache.popitem(last=False)[1])
+                self.size += size_of(record)
+        while self.size > CACHE_BYTES:
+            self.size -= size_of(self._cache.popitem(last=False)[1])
+        self._report_size()
         return records[0]
+
+    def clear(self) -> None:
+        """Empty the cache."""
+        self._cache.clear()
+        self.size = 0
+        self._report_size()
+
+    def _report_size(self) -> None:
+        if self._budget is not None:
+            self._budget.cache_changed(self)
 
 
 def size_of(record: Record) -> int:

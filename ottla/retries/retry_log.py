@@ -15,7 +15,7 @@ from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.ports import DueClock, FencedError, Logs, NewRecord
-from ottla.retries.record_lookup import RecordLookup
+from ottla.retries.record_lookup import CacheBudget, RecordLookup
 
 CLOCK_SKEW_MS = 60_000
 
@@ -23,14 +23,16 @@ CLOCK_SKEW_MS = 60_000
 class RetryLog:
     """Belongs to the owner of the source's partition from `claim` on, until another member claims it."""
 
-    def __init__(self, logs: Logs, source: SourcePartition, clock: DueClock) -> None:
+    def __init__(
+        self, logs: Logs, source: SourcePartition, clock: DueClock, cache_budget: CacheBudget | None = None
+    ) -> None:
         topic, partition = topic_names.retry_log(source.group, source.topic), source.partition
         self._group = source.group
         self._logs = logs
         self._clock = clock
         self._topic = topic
         self._partition = partition
-        self._copies = RecordLookup(logs, topic, partition)
+        self._copies = RecordLookup(logs, topic, partition, cache_budget)
         self._tail = logs.follow(topic, partition)
         self._seen: deque[Record] = deque()
         self._seen_to = -1
@@ -158,5 +160,6 @@ class RetryLog:
         await self._logs.delete_before(self._topic, self._partition, self._claimed_at)
 
     def close(self) -> None:
-        """Stop reading the log."""
+        """Stop reading the log, and empty the cache."""
+        self._copies.clear()
         self._tail.close()

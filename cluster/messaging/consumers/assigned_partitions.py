@@ -51,7 +51,7 @@ class AssignedPartitions:
         self._commits = commits
         self._records = records
         self._consumer_changed = consumer_changed
-        self._settings = options.dispatch_settings()
+        self._settings = options.dispatch_settings()._replace(cache_budget=records.memory)
         self._clock = NodeDueClock(node.clock)
         self._workers: dict[MemberPartition, PartitionWorker] = {}
         self._worker_tasks: dict[MemberPartition, asyncio.Task[None]] = {}
@@ -69,13 +69,16 @@ class AssignedPartitions:
         """Run the workers in these tasks."""
         self._tasks = tasks
         self._logs = NodeLogs(self._node, self.lost)
-        self._dead_letters = GroupDeadLetterTopic(self._logs, self._options.subscription.group, self._node.side_topics)
+        self._dead_letters = GroupDeadLetterTopic(
+            self._logs, self._options.subscription.group, self._node.side_topics, self._records.memory
+        )
 
     def cancel_workers(self) -> None:
         """Cancel the workers."""
         for task in self._worker_tasks.values():
             task.cancel()
         self._logs.stop_senders()
+        self._dead_letters.clear_cache()
 
     def __bool__(self) -> bool:
         """Return whether the consumer has any partitions."""
@@ -165,7 +168,8 @@ class AssignedPartitions:
                 self._note_error(worker, error)
                 await asyncio.sleep(RETRY_S)
         self._refusals.pop(worker, None)
-        await worker.run(partial(self._note_error, worker))
+        with self._records.memory.assignment():
+            await worker.run(partial(self._note_error, worker))
 
     def _note_error(self, worker: PartitionWorker, error: BaseException) -> None:
         self._refusals.pop(worker, None)

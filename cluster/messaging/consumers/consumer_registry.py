@@ -16,8 +16,8 @@ from ottla.errors import ErrorCode, OttlaError
 log = get_logger("consumers")
 
 GRACE_S = 1.0
-DEFAULT_BYTES = 128 << 20
-"""The memory for records that wait for their consumers, if the process has no memory limit."""
+DEFAULT_BYTES = 256 << 20
+"""The budget for the records of all consumers, if the process has no memory limit."""
 
 
 class NotServingError(OttlaError):
@@ -33,6 +33,7 @@ class ConsumerRegistry:
     def __init__(self, dependencies: ConsumerDependencies, memory: int | None) -> None:
         """`memory` is the process's memory limit in bytes, or None if it has none."""
         self._dependencies = dependencies
+        # An eighth leaves room for the records of two other nodes whose consumers move here.
         self.record_memory = RecordMemory(DEFAULT_BYTES if memory is None else memory // 8)
         """The memory for the records of all consumers."""
         self._consumers: dict[str, HostedConsumer] = {}

@@ -15,6 +15,7 @@ from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.ports import Logs
+from ottla.retries.record_lookup import CacheBudget
 
 log = get_logger("consumers")
 
@@ -72,8 +73,8 @@ class GroupTopics:
 class GroupDeadLetterTopic(DeadLetterTopic):
     """A group's dead-letter topic, created with its first record."""
 
-    def __init__(self, logs: Logs, group: str, topics: GroupTopics) -> None:
-        super().__init__(logs, group)
+    def __init__(self, logs: Logs, group: str, topics: GroupTopics, cache_budget: CacheBudget) -> None:
+        super().__init__(logs, group, cache_budget)
         self._group = group
         self._topics = topics
 

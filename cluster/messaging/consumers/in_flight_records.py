@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import format_ack_id, parse_ack_id
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
-from ottla.cluster.messaging.consumers.record_memory import RecordMemory
+from ottla.cluster.messaging.consumers.record_memory import PARTITION_BYTES, GroupConsumer, RecordMemory
 from ottla.common.node_log import get_logger
 from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
@@ -101,13 +101,17 @@ class InFlightRecords:
         self._reader = reader
         self._limit = limit
         self._memory = memory
+        self._consumer = GroupConsumer(dispatcher.source.group, queue)
         self._counted_bytes = 0
-        memory.partitions += 1
+        memory.add_partition()
         self._queue = queue
         self._in_flight: dict[str, DeliveredRecord] = {}
         """By ack id."""
-        self._fetched: deque[tuple[HandlerCall, Record]] = deque()
+        # The stages of a call whose record is in the retry log.
+        self._unfetched: deque[HandlerCall] = deque()
         self._fetching: dict[asyncio.Task[None], HandlerCall] = {}
+        self._fetched: deque[tuple[HandlerCall, Record]] = deque()
+        self._fetched_bytes = 0
         self._changed, self._empty = asyncio.Event(), asyncio.Event()
         self._closed = False
         self._found_nothing = False
@@ -153,7 +157,18 @@ class InFlightRecords:
             if alone or total_bytes >= max_bytes:
                 break
         self._limit.spend(len(deliveries), total_bytes)
+        if self._unfetched:
+            self._start_fetches(max_records)
         return deliveries
+
+    def _start_fetches(self, max_records: int) -> None:
+        """Read only as many due records as one turn delivers. All partitions may have hundreds of large ones."""
+        while self._unfetched and not self._closed and len(self._fetching) + len(self._fetched) < max_records:
+            call = self._unfetched.popleft()
+            # Supervised like `_feeding`, and for the same reason.
+            task = asyncio.get_running_loop().create_task(self._fetch(call))
+            self._fetching[task] = call
+            task.add_done_callback(self._on_task_done)
 
     def _begin_calls(self) -> Iterator[tuple[HandlerCall, Record]]:
         withheld = 0
@@ -161,16 +176,14 @@ class InFlightRecords:
         while not self._closed and withheld < MAX_WITHHELD_PER_STEP:
             if self._fetched:
                 run, record = self._fetched.popleft()
+                self._fetched_bytes -= size_of(record)
             elif (call := self.dispatcher.begin_call()) is None:
                 if not self._found_nothing:
                     self._found_nothing = True
                     self._changed.set()
                 break
             elif (buffered := self.dispatcher.buffered_record(call.offset)) is None:
-                # Supervised like `_feeding`, and for the same reason.
-                task = asyncio.get_running_loop().create_task(self._fetch(call))
-                self._fetching[task] = call
-                task.add_done_callback(self._on_task_done)
+                self._unfetched.append(call)
                 continue
             else:
                 run, record = call, buffered
@@ -197,7 +210,7 @@ class InFlightRecords:
             self.dispatcher.succeeded(run.offset)
         else:
             self._fetched.append((run, record))
-        self._queue.mark_ready(self)
+            self._fetched_bytes += size_of(record)
 
     def is_in_flight(self, delivery: DeliveredRecord) -> bool:
         """Return whether the record is still in flight to this client."""
@@ -275,10 +288,12 @@ class InFlightRecords:
                     partition=str(self.dispatcher.source),
                     records=len(self._in_flight),
                 )
-        runs = (*self._fetching.values(), *(run for run, _ in self._fetched))
+        runs = (*self._unfetched, *self._fetching.values(), *(run for run, _ in self._fetched))
         in_flight, self._in_flight = self._in_flight, {}
+        self._unfetched.clear()
         self._fetching.clear()
         self._fetched.clear()
+        self._fetched_bytes = 0
         for delivery in in_flight.values():
             self._limit.refund(delivery.size)
         # A record that was just fetched may be in both collections.
@@ -292,16 +307,20 @@ class InFlightRecords:
         self.dispatcher.close()
         if self._counted_bytes >= 0:
             self._memory.partitions -= 1
-            self._memory.forget(self._queue, self._changed)
-            self._memory.change(self._queue, -self._counted_bytes)
+            self._memory.forget(self._consumer, self._changed)
+            self._memory.change(self._consumer, -self._counted_bytes)
             self._counted_bytes = -1
 
     def _update_memory(self) -> None:
         """Update the node's memory budget."""
-        held = self.dispatcher.buffered.size
+        held = self._held_bytes
         if self._counted_bytes not in (held, -1):
             change, self._counted_bytes = held - self._counted_bytes, held
-            self._memory.change(self._queue, change)
+            self._memory.change(self._consumer, change)
+
+    @property
+    def _held_bytes(self) -> int:
+        return self.dispatcher.buffered.size + self.dispatcher.waiting_bytes + self._fetched_bytes
 
     @property
     def _has_read_ahead(self) -> bool:
@@ -311,9 +330,15 @@ class InFlightRecords:
 
     @property
     def _has_room(self) -> bool:
-        return bool(self.dispatcher.room) and self._memory.admits(self._queue, self.dispatcher.buffered.size)
+        dispatcher = self.dispatcher
+        return bool(dispatcher.room) and dispatcher.buffered.size < PARTITION_BYTES and self._is_within_budget
+
+    @property
+    def _is_within_budget(self) -> bool:
+        return self._memory.admits(self._consumer, self._held_bytes)
 
     async def _feed(self) -> None:
+        self._update_memory()
         while True:
             while self._has_read_ahead:
                 self._changed.clear()
@@ -321,10 +346,11 @@ class InFlightRecords:
             while not self._has_room:
                 if self.dispatcher.report_hot_key():
                     self._queue.counters.hot_keys += 1
+                self._check_stall()
                 self._changed.clear()
-                self._memory.wake_later(self._queue, self._changed)
+                self._memory.wake_later(self._consumer, self._changed)
                 await self._changed.wait()
-            self._memory.forget(self._queue, self._changed)
+            self._memory.forget(self._consumer, self._changed)
             self.dispatcher.feed(self._admitted(await self._reader.advance()))
             self.dispatcher.skip_to(self._reader.position)
             self._found_nothing = False
@@ -332,15 +358,23 @@ class InFlightRecords:
             # Yield, because a long log would delay other tasks.
             await asyncio.sleep(0)
 
+    def _check_stall(self) -> None:
+        """Log if only the budget keeps a client from new records, because its earlier ones wait for their retries."""
+        if self._found_nothing and not self._in_flight and self.dispatcher.has_retries and not self._is_within_budget:
+            # The wait may take hours, and no budget counts the rest of the last read.
+            self._reader.drop_unread()
+            self._memory.report_stall(self._consumer)
+
     def _admitted(self, records: Sequence[Record]) -> Sequence[Record]:
         """Return the records, or none if other partitions have taken the memory while this one waited for them."""
-        if records and self._memory.is_excessive(self._queue):
+        if records and self._memory.is_excessive(self._consumer):
             self._reader.rewind(records[0].offset)
             return ()
         return records
 
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
-        self._fetching.pop(task, None)
+        if self._fetching.pop(task, None) is not None and not self._closed:
+            self._queue.mark_ready(self)
         if task is self._feeding:
             # A cancelled task refers to this object. Breaking the reference cycle frees the memory at once.
             self._feeding = None

@@ -94,6 +94,11 @@ class NodeLogReader:
         self.position = self._next = offset
         self._unpacker = BatchUnpacker(b"", 0, "")
 
+    def drop_unread(self) -> None:
+        """Drop the records that were fetched but not returned yet, and fetch them again later."""
+        if self._next is not None:
+            self.rewind(self.position)
+
     def close(self) -> None:
         """Do nothing: a reader holds no resources."""
 

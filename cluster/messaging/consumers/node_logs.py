@@ -1,8 +1,9 @@
 """Gives dispatchers access to all partitions of the cluster."""
 
-from collections.abc import Awaitable, Generator, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Generator, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
@@ -20,18 +21,47 @@ from ottla.retries.ports import NewRecord, RecordGoneError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 from ottla.storage.producers.request_ids import FIRST_ID
 
+SHARED_BATCH_BYTES = 16 << 10
+"""Small records share batches up to this size. All replicas remember each batch's request id for minutes, so with a
+batch for each record, a storm of nacks would fill their memory."""
+
+
+class _Destination(NamedTuple):
+    """What the records of one batch have in common. A task that is cancelled also cancels the wait for its batch."""
+
+    topic: str
+    partition: int
+    topic_id: str
+    sender: "asyncio.Task[Any] | None"
+
+
+class _Batch:
+    """Records that are appended together. `outcome` is set once they are sent."""
+
+    def __init__(self, destination: _Destination, order: PublishOrder) -> None:
+        self.destination = destination
+        self.order = order
+        self.outcome: Outcome | None = None
+
 
 class _AppendedOffset:
-    """An awaitable for the offset of a batch, which raises its error. Unlike a coroutine, it need not be awaited."""
+    """An awaitable for the offset of a record, which raises its error. Unlike a coroutine, it need not be awaited."""
 
-    def __init__(self, outcome: Outcome) -> None:
-        self._outcome = outcome
+    __slots__ = ("_batch", "_flush", "_index")
+
+    def __init__(self, batch: _Batch, index: int, flush: Callable[[], None]) -> None:
+        self._batch = batch
+        self._index = index
+        self._flush = flush
 
     def __await__(self) -> Generator[Any, None, int]:
-        result = yield from self._outcome.__await__()
+        if self._batch.outcome is None:
+            self._flush()
+        assert self._batch.outcome is not None, "only the open batch has no outcome"
+        result = yield from self._batch.outcome.__await__()
         if isinstance(result, OttlaError):
             raise result
-        return result
+        return result + self._index
 
 
 class NodeLogs:
@@ -42,26 +72,47 @@ class NodeLogs:
         self._lost = lost
         self._node = dependencies
         self._orders: dict[tuple[str, int], PublishOrder] = {}
+        self._open: tuple[_Batch, BatchBuilder] | None = None
+        """The batch that still accepts records, until its sender yields to the event loop."""
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
         """Begin to append a record. The returned awaitable gives its offset."""
-        builder = BatchBuilder()
-        timestamp_ms = record.timestamp_ms
-        if timestamp_ms is None:
-            timestamp_ms = self._node.clock.wall_ms()
-        builder.append(timestamp_ms, record.key, record.value, record.headers)
-        build = partial(
-            builder.build, producer_id=FIRST_ID | self._node.rng.getrandbits(62), producer_epoch=0, base_sequence=0
-        )
-        batch = build()
-        if len(batch) > MAX_BATCH_BYTES:
+        destination = _Destination(topic, partition, record.topic_id, asyncio.current_task())
+        size = _size_of(record)
+        if self._open is not None:
+            batch, builder = self._open
+            if batch.destination != destination or builder.size + size > SHARED_BATCH_BYTES:
+                self._flush()
+        batch, builder = self._open or (_Batch(destination, self._order(topic, partition)), BatchBuilder())
+        timestamp_ms = self._node.clock.wall_ms() if record.timestamp_ms is None else record.timestamp_ms
+        index = builder.append(timestamp_ms, record.key, record.value, record.headers)
+        if builder.size > MAX_BATCH_BYTES:
             # The record came in a compressed batch, and no topic accepts it uncompressed.
-            batch = await run_in_cpu_thread(build, compression=Compression.GZIP)
+            self._submit(batch, await run_in_cpu_thread(self._encoder(builder), compression=Compression.GZIP))
+        elif self._open is None:
+            self._open = batch, builder
+            asyncio.get_running_loop().call_soon(self._flush)
+        return _AppendedOffset(batch, index, self._flush)
+
+    def _order(self, topic: str, partition: int) -> PublishOrder:
         order = self._orders.get((topic, partition))
         if order is None or order.error is not None:
             order = self._orders[topic, partition] = PublishOrder()
-        return _AppendedOffset(
-            self._node.publish.submit(THIS_BROKER, topic, partition, batch, MAX_WAIT_S, order, record.topic_id)
+        return order
+
+    def _flush(self) -> None:
+        if self._open is not None:
+            (batch, builder), self._open = self._open, None
+            self._submit(batch, self._encoder(builder)())
+
+    def _encoder(self, builder: BatchBuilder) -> Callable[..., bytes]:
+        request_id = FIRST_ID | self._node.rng.getrandbits(62)
+        return partial(builder.build, producer_id=request_id, producer_epoch=0, base_sequence=0)
+
+    def _submit(self, batch: _Batch, data: bytes) -> None:
+        topic, partition, topic_id, _ = batch.destination
+        batch.outcome = self._node.publish.submit(
+            THIS_BROKER, topic, partition, data, MAX_WAIT_S, batch.order, topic_id
         )
 
     async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
@@ -120,3 +171,8 @@ class NodeLogs:
         """Stop sending."""
         for order in self._orders.values():
             order.stop_sending()
+
+
+def _size_of(record: NewRecord) -> int:
+    headers = sum(len(name) + len(value or b"") for name, value in record.headers)
+    return len(record.key or b"") + len(record.value or b"") + headers

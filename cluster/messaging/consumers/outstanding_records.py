@@ -31,7 +31,7 @@ class OutstandingRecords:
         self.counters = counters
         self._name = name
         self._limit = limit
-        self._memory = memory
+        self.memory = memory
         self._commits = commits
         self._consumer_changed = consumer_changed
         self._partitions: dict[str, InFlightRecords] = {}
@@ -47,7 +47,7 @@ class OutstandingRecords:
         """Deliver records of a partition from now on."""
         self._claim_count += 1
         opened = InFlightRecords(
-            f"{self._name}-{self._claim_count}", dispatcher, reader, self._limit, self._memory, self
+            f"{self._name}-{self._claim_count}", dispatcher, reader, self._limit, self.memory, self
         )
         where = dispatcher.source[1:]
         before = self._latest.get(where)

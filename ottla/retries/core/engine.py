@@ -75,6 +75,7 @@ class RetryEngine:
             retry.after_exhaustion, retry_state, self._records, self._progress, self._writes, self._scheduler
         )
         self._moves.restore()
+        retry_state.keep_only_from(committed)
         self._first = FirstAttempts(self._records, self._moves)
         self._held = HeldRecords(self._progress, self._scheduler) if self._limits.exact_commits else None
 
@@ -475,6 +476,11 @@ class RetryEngine:
     def waiting(self) -> int:
         """The number of unfinished records, in memory and in the retry log."""
         return len(self._records) + len(self._first)
+
+    @property
+    def key_bytes(self) -> int:
+        """The total size of the keys that have a queue."""
+        return self._records.key_bytes
 
     @property
     def running(self) -> int:

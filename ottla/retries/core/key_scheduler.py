@@ -12,7 +12,7 @@ from ottla.retries.core.process_calls import PartitionCalls
 
 NEVER_MS = 1 << 62
 WAITING_MAX = 100_000
-"""The maximum number of unfinished records, each of half a kilobyte; beyond it, the partition stops fetching."""
+"""The maximum number of unfinished records, each of about a kilobyte; beyond it, the partition stops fetching."""
 
 
 class HandlerLimits(NamedTuple):

@@ -13,6 +13,7 @@ class PendingRecords:
     def __init__(self) -> None:
         self._items: dict[int, PendingRecord] = {}
         self._queues: dict[bytes | int, KeyQueue] = {}
+        self.key_bytes = 0
 
     def __len__(self) -> int:
         return len(self._items)
@@ -33,6 +34,7 @@ class PendingRecords:
         queue = self._queues.get(name)
         if queue is None:
             queue = self._queues[name] = KeyQueue(name)
+            self.key_bytes += len(queue.key or b"")
         return queue
 
     def known_queue(self, name: bytes | int) -> KeyQueue | None:
@@ -78,11 +80,13 @@ class PendingRecords:
         """Forget a key without records, unless a dead letter still affects it."""
         if not queue.items and queue.follows is None:
             del self._queues[queue.name]
+            self.key_bytes -= len(queue.key or b"")
 
     def clear(self) -> None:
         """Release memory; the records are not used afterwards. Queues and their items refer to each other."""
         for queue in self._queues.values():
             queue.items.clear()
+        self._items, self._queues = {}, {}
 
     # Required contents of the retry log.
 

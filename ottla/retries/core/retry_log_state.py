@@ -193,6 +193,13 @@ class RetryLogState:
         for offset in sorted(self._waiting):
             yield self._waiting[offset]
 
+    def keep_only_from(self, committed: int) -> None:
+        """Release what an engine that has taken the waiting records no longer needs. It fetches from `committed` on."""
+        self._waiting = {}
+        self._stored_for_retry = {offset for offset in self._stored_for_retry if offset >= committed}
+        self._last_of = {key: offset for key, offset in self._last_of.items() if offset >= committed}
+        self.tried = {offset: tries for offset, tries in self.tried.items() if offset >= committed}
+
     def is_over(self, offset: int, key: bytes | None) -> bool:
         """Return whether a record that is fetched again is finished or already waits here.
 

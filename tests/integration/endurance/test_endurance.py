@@ -25,7 +25,7 @@ import pytest
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from ottla.sync import Admin, Consumer, Producer
+from ottla.sync import Admin, Consumer
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc as rpc
@@ -40,8 +40,6 @@ BETWEEN_RESTARTS_S = 15.0
 BAD_CLIENTS = 3
 BAD_LIFE_S = 2.0, 10.0
 TOPIC, PARTITIONS = "kept", 6
-BACKLOG, BACKLOG_RECORDS = "backlog", 600
-"""The bad clients consume this topic. It must not grow: unacknowledged records need memory, which looks like a leak."""
 PAUSE_S = 0.02
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(DURATION_S + 5 * LIMIT_S)]
@@ -140,7 +138,7 @@ def behave_badly(cluster: LocalCluster, over: threading.Event, seed: int) -> Non
                 sys.executable,
                 "-m",
                 "tests.integration.endurance.bad_client",
-                *(str(rng.random()), BACKLOG, node.grpc, node.http, node.kafka),
+                *(str(rng.random()), TOPIC, node.grpc, node.http, node.kafka),
             ],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -199,11 +197,8 @@ def kept(bootstrap: str, count: int) -> Counter[str]:
 
 def test_nodes_stay_small_stop_soon_and_lose_nothing(cluster: LocalCluster) -> None:
     with Admin(cluster.bootstrap) as admin:
-        for topic in (TOPIC, BACKLOG, "bad"):
+        for topic in (TOPIC, "bad"):
             admin.create_topic(topic, partitions=PARTITIONS, replication_factor=3)
-    with Producer(cluster.bootstrap) as producer:
-        for number in range(BACKLOG_RECORDS):
-            producer.send(BACKLOG, b"never acknowledged", key=b"%d" % number)
     over, memory = threading.Event(), Memory(cluster)
     publishers = (Publisher(cluster), KafkaPublisher(cluster))
     stops_s: list[float] = []

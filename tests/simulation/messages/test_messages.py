@@ -68,7 +68,10 @@ async def scenario(seed: int) -> Journal:
 
 @pytest.mark.level("ci")
 @pytest.mark.parametrize("first", seeds(40, step=CHUNK))
-def test_messages_survive_random_faults(first: int) -> None:
+def test_messages_survive_random_faults(first: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    if first // CHUNK % 2 == 0:
+        # A few records use up this budget.
+        monkeypatch.setattr(consumer_registry, "DEFAULT_BYTES", 8000)
     # A seed with few records may have no confirmed acknowledgment, so only the sum is checked.
     assert sum(len(simulate(scenario(seed)).kept) for seed in range(first, first + CHUNK))
 

@@ -3,19 +3,26 @@
 import asyncio
 import math
 import random
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from ottla.cluster.messaging.consumers.record_memory import PARTITION_BYTES, RecordMemory
+from ottla.cluster.messaging.consumers.record_memory import GroupConsumer, RecordMemory
+from ottla.records.record import Record
+from ottla.retries.record_lookup import RecordLookup
 
-BUDGET = 64 << 20
+HALF = 64 << 20
 READ = 100_000
+
+
+def alone(group: object) -> GroupConsumer:
+    return GroupConsumer(str(group), 0)
 
 
 @pytest.mark.parametrize("partitions", [1, 50, 5000])
 def test_all_partitions_together_take_little_more_than_the_budget(partitions: int) -> None:
     """This holds although partitions keep being added and no consumer acknowledges anything."""
-    room = RecordMemory(BUDGET)
+    room = RecordMemory(2 * HALF)
     rng = random.Random(partitions)
     held: list[int] = []
     while len(held) < partitions:
@@ -23,42 +30,80 @@ def test_all_partitions_together_take_little_more_than_the_budget(partitions: in
         held.append(0)
         for _ in range(20):
             which = rng.randrange(len(held))
-            while room.admits(which, held[which]):
+            while room.admits(alone(which), held[which]):
                 held[which] += READ
-                room.change(which, READ)
-        assert room.used <= (2 + math.log(len(held))) * BUDGET + READ * len(held)
-    assert all(each <= PARTITION_BYTES + READ for each in held)
+                room.change(alone(which), READ)
+        assert room.used <= (2 + math.log(len(held))) * HALF + READ * len(held)
     # A new partition gets its share, although the others have used up the budget.
-    room.change("others", BUDGET)
-    assert room.admits("new", 0)
+    room.change(alone("others"), HALF)
+    assert room.admits(alone("new"), 0)
 
 
 def test_released_memory_wakes_those_that_wait_for_it_in_their_order() -> None:
-    room = RecordMemory(BUDGET)
+    room = RecordMemory(2 * HALF)
     room.partitions = 100
-    room.change("others", BUDGET)
-    assert not room.admits("a", BUDGET // 100)
+    room.change(alone("others"), HALF)
+    assert not room.admits(alone("a"), HALF // 100)
     first, second, gone = asyncio.Event(), asyncio.Event(), asyncio.Event()
     for each in (gone, first, second):
-        room.wake_later("a", each)
-    room.forget("a", gone)
-    room.change("others", -1)
+        room.wake_later(alone("a"), each)
+    room.forget(alone("a"), gone)
+    room.change(alone("others"), -1)
     assert (first.is_set(), second.is_set(), gone.is_set()) == (True, False, False)
-    room.change("others", -BUDGET // 2)
+    room.change(alone("others"), -HALF // 2)
     assert second.is_set()
 
 
 def test_batches_above_a_partitions_share_do_not_add_up_over_the_partitions_of_a_consumer() -> None:
-    room, batch_bytes, held = RecordMemory(BUDGET), 1 << 20, [0] * 10
+    room, batch_bytes, held = RecordMemory(2 * HALF), 1 << 20, [0] * 10
     room.partitions = 10 * 1000
     for consumer in list(range(10)) * 1000:
-        if room.admits(consumer, 0):
-            room.change(consumer, batch_bytes)
+        if room.admits(alone(consumer), 0):
+            room.change(alone(consumer), batch_bytes)
             held[consumer] += batch_bytes
-    assert room.used == 2 * BUDGET
-    assert room.admits("new", 0)
-    room.change("others", BUDGET)
+    assert room.used == 2 * HALF
+    assert room.admits(alone("new"), 0)
+    room.change(alone("others"), HALF)
     woken = asyncio.Event()
-    room.wake_later(0, woken)
-    room.change(0, -held[0])
+    room.wake_later(alone(0), woken)
+    room.change(alone(0), -held[0])
     assert woken.is_set()
+
+
+def test_a_group_gets_no_larger_share_with_more_consumers() -> None:
+    memory = RecordMemory(2 * HALF)
+    memory.change(alone("large"), 2 * HALF)
+    for consumer in range(10):
+        memory.change(GroupConsumer("many", consumer), HALF // 10)
+    memory.change(alone("small"), HALF // 10)
+    assert not memory.admits(GroupConsumer("many", 0), 0)
+    assert memory.admits(alone("small"), 0)
+
+
+async def test_caches_are_evicted_first_and_never_stop_a_partition() -> None:
+    memory, record = RecordMemory(2 * HALF), Record(0, 0, None, bytes(1 << 20), ())
+    caches = [RecordLookup(Mock(read=AsyncMock(return_value=[record])), "t", number, memory) for number in range(100)]
+    for cache in caches:
+        assert await cache.record(0) is record
+    assert HALF - (2 << 20) < memory.cached <= HALF
+    assert (bool(caches[0].size), bool(caches[-1].size)) == (False, True)
+    assert memory.admits(alone("a"), HALF)
+    memory.change(alone("a"), HALF // 2)
+    assert memory.cached + memory.used <= HALF
+    # Due records are read and cached even if the budget is exceeded.
+    memory.change(alone("a"), 3 * HALF)
+    assert await caches[0].record(0) is record
+    assert caches[0].size
+    assert memory.cached == sum(cache.size for cache in caches) <= HALF // 4
+
+
+def test_a_partition_keeps_to_its_share_until_the_others_have_loaded_their_retry_logs() -> None:
+    memory, woken = RecordMemory(2 * HALF), asyncio.Event()
+    with memory.assignment(), memory.assignment():
+        memory.add_partition()
+        memory.change(alone("a"), HALF // 2)
+        assert not memory.admits(alone("a"), HALF // 2)
+        memory.wake_later(alone("a"), woken)
+        memory.add_partition()
+        assert woken.is_set()
+        assert memory.admits(alone("a"), HALF // 2)

@@ -1,0 +1,121 @@
+"""Records that wait for their retries count against the node's memory budget."""
+
+import asyncio
+import gc
+import logging
+import tracemalloc
+from collections import defaultdict
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+import structlog.testing
+
+from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
+from ottla.cluster.messaging.consumers.record_memory import RecordMemory
+from ottla.cluster.node.broker import Broker
+from ottla.records.record import BatchBuilder
+from ottla.retries.dispatcher import WAITING_BYTES
+from ottla.v1 import messaging_pb2 as pb
+from tests.simulation.brokers import TOPIC
+from tests.simulation.messages.clients import Line
+from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.simulation.topic_cluster import retried
+from tests.support.callers import ANYBODY
+
+pytestmark = pytest.mark.virtual_time
+
+RECORDS, KEYS = 2500, 700
+BUDGET_BYTES = 1 << 20
+DELAY_S, IDLE_S = 100, 10
+STALL = "a group gets no new records"
+
+
+@asynccontextmanager
+async def node_with_backlog(budget_bytes: int, keys: int) -> AsyncIterator[ReplicatedTopic]:
+    async with replicated_topic([1], {"min.insync.replicas": "1"}, nodes=1) as cluster:
+        cluster.broker.messaging.deliveries.record_memory = RecordMemory(budget_bytes)
+        builder = BatchBuilder()
+        for number in range(RECORDS):
+            builder.append(cluster.wall_ms(), b"%d" % (number % keys), b"job")
+        await retried(lambda: cluster.append(builder.build()))
+        yield cluster
+
+
+@asynccontextmanager
+async def worker(broker: Broker, group: str) -> AsyncIterator[Line]:
+    line: Any = Line(broker.environment.rng, Mock(leaves=id))
+    line.say(
+        pb.ConsumeRequest(subscribe=pb.Subscription(group=group, topics=[TOPIC], start=pb.START_POSITION_EARLIEST))
+    )
+    listener = GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, broker.produce.traffic)
+    serving = asyncio.create_task(listener.serve(ANYBODY, line))
+    yield line
+    serving.cancel()
+    await asyncio.wait([serving])
+
+
+async def settle_all(line: Line, *, nack: bool) -> list[int]:
+    """Acknowledge or nack records until none has come for a while, and return their offsets."""
+    offsets: list[int] = []
+    with suppress(TimeoutError):
+        async with asyncio.timeout(IDLE_S) as idle:
+            while True:
+                if records := (await line.hear()).records:
+                    idle.reschedule(asyncio.get_running_loop().time() + IDLE_S)
+                    offsets += (record.record.offset for record in records)
+                    nacks = [pb.Nack(ack_id=record.ack_id, delay_ms=DELAY_S * 1000) for record in records]
+                    ack_ids = [record.ack_id for record in records]
+                    line.say(pb.ConsumeRequest(nack=nacks) if nack else pb.ConsumeRequest(ack=ack_ids))
+    return offsets
+
+
+async def test_a_group_that_nacks_everything_stops_alone_and_loses_nothing() -> None:
+    async with node_with_backlog(BUDGET_BYTES, KEYS) as cluster:
+        memory = cluster.broker.messaging.deliveries.record_memory
+        async with worker(cluster.broker, "failing") as failing:
+            structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
+            with structlog.testing.capture_logs() as lines:
+                await settle_all(failing, nack=True)
+                assert BUDGET_BYTES // 2 <= memory.used < RECORDS * WAITING_BYTES // 2
+                async with worker(cluster.broker, "healthy") as healthy:
+                    assert len(await settle_all(healthy, nack=False)) == RECORDS
+            assert {line["group"] for line in lines if line["event"] == STALL} == {"failing"}
+        # The next consumer loads the retry log, and reads its due records, although they exceed the budget.
+        memory = cluster.broker.messaging.deliveries.record_memory = RecordMemory(BUDGET_BYTES // 4)
+        await asyncio.sleep(DELAY_S)
+        async with worker(cluster.broker, "failing") as recovered:
+            offsets = await settle_all(recovered, nack=False)
+        by_key = defaultdict(list)
+        for offset in offsets:
+            by_key[offset % KEYS].append(offset)
+        assert by_key == {key: list(range(key, RECORDS, KEYS)) for key in range(KEYS)}
+        await asyncio.sleep(IDLE_S)
+        assert (memory.used, memory.cached) == (0, 0)
+
+
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("is_loaded", [False, True], ids=["nacked", "loaded"])
+async def test_the_budget_counts_what_a_waiting_record_really_takes(is_loaded: bool) -> None:
+    async with node_with_backlog(1 << 30, RECORDS) as cluster:
+        if is_loaded:
+            async with worker(cluster.broker, "g") as line:
+                await settle_all(line, nack=True)
+        tracemalloc.start()
+        try:
+            async with worker(cluster.broker, "g") as line:
+                await settle_all(line, nack=True)
+                gc.collect()
+                counted, traced = (
+                    cluster.broker.messaging.deliveries.record_memory.used,
+                    tracemalloc.get_traced_memory()[0],
+                )
+            await asyncio.sleep(IDLE_S)
+            gc.collect()
+            released = traced - tracemalloc.get_traced_memory()[0]
+        finally:
+            tracemalloc.stop()
+        assert counted >= RECORDS * WAITING_BYTES
+        assert counted / 2 < released < counted
