@@ -114,6 +114,7 @@ def test_an_invalid_folder_is_reported(tmp_path: Path) -> None:
         pass
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 def test_a_forked_process_is_told_where_its_cluster_is() -> None:
     with ottla.Embedded() as cluster:
         reading, writing = os.pipe()
