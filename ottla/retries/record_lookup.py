@@ -8,7 +8,8 @@ from ottla.records.record import Record
 from ottla.retries.ports import Logs, RecordGoneError
 
 CACHE_BYTES = 4 << 20
-READ_BYTES = 256 << 10
+READ_RECORDS, MIN_READ_BYTES, MAX_READ_BYTES = 16, 16 << 10, 256 << 10
+"""A read aims at this many records. Many partitions share little memory, so more would be evicted before their turn."""
 RECORD_BYTES, HEADER_BYTES = 300, 150
 """The memory per record and per header, in addition to their content."""
 
@@ -34,6 +35,7 @@ class RecordLookup:
         self._budget = budget
         self.size = 0
         """The memory of the cached records, in bytes."""
+        self._read_bytes = MIN_READ_BYTES
         self._read_lock = asyncio.Lock()
 
     async def record(self, offset: int) -> Record:
@@ -47,9 +49,10 @@ class RecordLookup:
         return self._cache[offset]
 
     async def _read(self, offset: int) -> Record:
-        records = await self._logs.read(self._topic, self._partition, offset, READ_BYTES)
+        records = await self._logs.read(self._topic, self._partition, offset, self._read_bytes)
         if not records or records[0].offset != offset:
             raise RecordGoneError(f"{self._topic}-{self._partition} has no record at offset {offset} any more")
+        self._read_bytes = min(max(READ_RECORDS * size_of(records[0]), MIN_READ_BYTES), MAX_READ_BYTES)
         for record in records:
             if record.offset not in self._cache:
                 self._cache[record.offset] = record

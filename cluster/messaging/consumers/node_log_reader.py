@@ -31,10 +31,12 @@ class NodeLogReader:
         partition: int,
         start: int | None,
         lost: LostRecords | None = None,
+        read_bytes: int = READ_BYTES,
     ) -> None:
         """Without `start`, reading begins at the first record."""
         self._node = dependencies
         self._lost = lost
+        self._read_bytes = read_bytes
         self._topic = topic
         self._partition = partition
         self._next = start
@@ -71,7 +73,7 @@ class NodeLogReader:
                 await self._lost.until_readable(self._topic, self._partition, self._next)
             # The first read does not wait, so that it also finds the end of a partition without new records.
             wait_ms = 0 if self._end is None else WAIT_MS
-            read = ReadBatches(self._topic, self._partition, self._next, READ_BYTES, wait_ms)
+            read = ReadBatches(self._topic, self._partition, self._next, self._read_bytes, wait_ms)
             try:
                 fetched = await BatchRead(self._node, read).fetch_batches()
             except OttlaError as error:

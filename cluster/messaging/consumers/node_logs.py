@@ -24,6 +24,8 @@ from ottla.storage.producers.request_ids import FIRST_ID
 SHARED_BATCH_BYTES = 16 << 10
 """Small records share batches up to this size. All replicas remember each batch's request id for minutes, so with a
 batch for each record, a storm of nacks would fill their memory."""
+RETRY_LOG_READ_BYTES = 32 << 10
+"""A node may load hundreds of retry logs at once, and their decoded records take five times as much memory."""
 
 
 class _Destination(NamedTuple):
@@ -160,7 +162,11 @@ class NodeLogs:
         return (await self._node.leaders.call(GetOffsetRange(topic, partition, stable=True))).end
 
     def follow(self, topic: str, partition: int, start: int | None = None) -> NodeLogReader:
-        """Return a reader that starts at an offset, or at the first record."""
+        """Return a reader for a retry log that starts at an offset, or at the first record."""
+        return NodeLogReader(self._node, topic, partition, start, self._lost, RETRY_LOG_READ_BYTES)
+
+    def follow_source(self, topic: str, partition: int, start: int) -> NodeLogReader:
+        """Return a reader for a partition that a group consumes."""
         return NodeLogReader(self._node, topic, partition, start, self._lost)
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:

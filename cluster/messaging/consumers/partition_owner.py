@@ -63,7 +63,7 @@ class NodePartitionOwner:
 
     def open(self, dispatcher: Dispatcher, offset: int) -> Executor:
         """Start reading from an offset on and delivering the records."""
-        reader = self._logs.follow(self._source.topic, self._source.partition, offset)
+        reader = self._logs.follow_source(self._source.topic, self._source.partition, offset)
         return self._records.open_partition(dispatcher, reader)
 
     def close(self) -> None:
