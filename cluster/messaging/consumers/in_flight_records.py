@@ -26,6 +26,8 @@ log = get_logger("consumers")
 
 READ_AHEAD_RECORDS = 100
 """With this many undelivered records in memory, more are read only when none of them may be delivered."""
+FETCH_AHEAD_BYTES = 64 << 10
+"""How much of its due records a partition reads before they are delivered. It may have hundreds of large ones."""
 MAX_WITHHELD_PER_STEP = 100
 REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
 NACKED = FailureReason(message="not acknowledged by its consumer")
@@ -107,9 +109,9 @@ class InFlightRecords:
         self._queue = queue
         self._in_flight: dict[str, DeliveredRecord] = {}
         """By ack id."""
-        # The stages of a call whose record is in the retry log.
         self._unfetched: deque[HandlerCall] = deque()
-        self._fetching: dict[asyncio.Task[None], HandlerCall] = {}
+        """Calls whose records must be read from the retry log. `_fetching` moves them to `_fetched`."""
+        self._fetching: asyncio.Task[None] | None = None
         self._fetched: deque[tuple[HandlerCall, Record]] = deque()
         self._fetched_bytes = 0
         self._changed, self._empty = asyncio.Event(), asyncio.Event()
@@ -157,18 +159,16 @@ class InFlightRecords:
             if alone or total_bytes >= max_bytes:
                 break
         self._limit.spend(len(deliveries), total_bytes)
-        if self._unfetched:
-            self._start_fetches(max_records)
-        return deliveries
-
-    def _start_fetches(self, max_records: int) -> None:
-        """Read only as many due records as one turn delivers. All partitions may have hundreds of large ones."""
-        while self._unfetched and not self._closed and len(self._fetching) + len(self._fetched) < max_records:
-            call = self._unfetched.popleft()
+        if (
+            self._unfetched
+            and not self._closed
+            and self._fetching is None
+            and self._fetched_bytes < FETCH_AHEAD_BYTES / 2
+        ):
             # Supervised like `_feeding`, and for the same reason.
-            task = asyncio.get_running_loop().create_task(self._fetch(call))
-            self._fetching[task] = call
-            task.add_done_callback(self._on_task_done)
+            self._fetching = asyncio.get_running_loop().create_task(self._fetch_due_records())
+            self._fetching.add_done_callback(self._on_task_done)
+        return deliveries
 
     def _begin_calls(self) -> Iterator[tuple[HandlerCall, Record]]:
         withheld = 0
@@ -196,21 +196,25 @@ class InFlightRecords:
             else:
                 yield run, record
 
-    async def _fetch(self, run: HandlerCall) -> None:
-        """Read a record that waits for its retry."""
-        try:
-            record = await self.dispatcher.fetch(run.offset)
-        except RecordGoneError as error:
-            log.error(
-                "a record waiting for a retry was lost",
-                partition=str(self.dispatcher.source),
-                offset=run.offset,
-                reason=str(error),
-            )
-            self.dispatcher.succeeded(run.offset)
-        else:
-            self._fetched.append((run, record))
-            self._fetched_bytes += size_of(record)
+    async def _fetch_due_records(self) -> None:
+        """Read the next records that wait for their retries. Most are neighbours, and share a read of the log."""
+        while self._unfetched and self._fetched_bytes < FETCH_AHEAD_BYTES:
+            call = self._unfetched[0]
+            try:
+                record = await self.dispatcher.fetch(call.offset)
+            except RecordGoneError as error:
+                log.error(
+                    "a record waiting for a retry was lost",
+                    partition=str(self.dispatcher.source),
+                    offset=call.offset,
+                    reason=str(error),
+                )
+                self.dispatcher.succeeded(call.offset)
+            else:
+                self._fetched.append((call, record))
+                self._fetched_bytes += size_of(record)
+            self._unfetched.popleft()
+            self._queue.mark_ready(self)
 
     def is_in_flight(self, delivery: DeliveredRecord) -> bool:
         """Return whether the record is still in flight to this client."""
@@ -274,7 +278,7 @@ class InFlightRecords:
     async def drain(self, max_wait_s: float) -> None:
         """Deliver nothing more and wait for acknowledgements. The remaining records go to other consumers."""
         self._closed = True
-        for task in (self._feeding, *self._fetching):
+        for task in (self._feeding, self._fetching):
             if task is not None:
                 task.cancel()
         if self._in_flight and max_wait_s > 0:
@@ -288,18 +292,14 @@ class InFlightRecords:
                     partition=str(self.dispatcher.source),
                     records=len(self._in_flight),
                 )
-        runs = (*self._unfetched, *self._fetching.values(), *(run for run, _ in self._fetched))
+        runs = (*self._unfetched, *(run for run, _ in self._fetched))
         in_flight, self._in_flight = self._in_flight, {}
         self._unfetched.clear()
-        self._fetching.clear()
         self._fetched.clear()
         self._fetched_bytes = 0
         for delivery in in_flight.values():
             self._limit.refund(delivery.size)
-        # A record that was just fetched may be in both collections.
-        for offset in dict.fromkeys(
-            (*(run.offset for run in runs), *(sent.record.offset for sent in in_flight.values()))
-        ):
+        for offset in (*(run.offset for run in runs), *(sent.record.offset for sent in in_flight.values())):
             self.dispatcher.returned(offset)
 
     def release(self) -> None:
@@ -373,8 +373,10 @@ class InFlightRecords:
         return records
 
     def _on_task_done(self, task: "asyncio.Task[None]") -> None:
-        if self._fetching.pop(task, None) is not None and not self._closed:
-            self._queue.mark_ready(self)
+        if task is self._fetching:
+            self._fetching = None
+            if not self._closed:
+                self._queue.mark_ready(self)
         if task is self._feeding:
             # A cancelled task refers to this object. Breaking the reference cycle frees the memory at once.
             self._feeding = None

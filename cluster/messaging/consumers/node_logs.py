@@ -20,6 +20,7 @@ from ottla.records.record import BatchBuilder, Record
 from ottla.retries.ports import NewRecord, RecordGoneError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 from ottla.storage.producers.request_ids import FIRST_ID
+from ottla.storage.work_steps import yield_to_loop
 
 SHARED_BATCH_BYTES = 16 << 10
 """Small records share batches up to this size. All replicas remember each batch's request id for minutes, so with a
@@ -81,10 +82,12 @@ class NodeLogs:
         """Begin to append a record. The returned awaitable gives its offset."""
         destination = _Destination(topic, partition, record.topic_id, asyncio.current_task())
         size = _size_of(record)
-        if self._open is not None:
-            batch, builder = self._open
-            if batch.destination != destination or builder.size + size > SHARED_BATCH_BYTES:
-                self._flush()
+        if self._open is not None and self._open[1].size + size > SHARED_BATCH_BYTES:
+            self._flush()
+            # Hundreds of partitions may each have hundreds of records to write.
+            await yield_to_loop()
+        if self._open is not None and self._open[0].destination != destination:
+            self._flush()
         batch, builder = self._open or (_Batch(destination, self._order(topic, partition)), BatchBuilder())
         timestamp_ms = self._node.clock.wall_ms() if record.timestamp_ms is None else record.timestamp_ms
         index = builder.append(timestamp_ms, record.key, record.value, record.headers)

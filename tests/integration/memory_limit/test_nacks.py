@@ -141,7 +141,6 @@ async def test_nodes_survive_nacks_a_restart_and_the_move_of_all_workers(
             worker.nacked.clear()
         # Records whose copies were not yet written when a stream ended count as new ones, and may have to wait.
         await nodes.until(lambda: all(len(worker.nacked) >= 0.9 * before[worker] for worker in workers), step)
-        print(f"{step}: nacked {list(before.values())}")
 
     async with asyncio.TaskGroup() as tasks:
         consuming = [tasks.create_task(worker.consume()) for worker in workers]
