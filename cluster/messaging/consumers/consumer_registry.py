@@ -16,7 +16,7 @@ from ottla.errors import ErrorCode, OttlaError
 log = get_logger("consumers")
 
 GRACE_S = 1.0
-DEFAULT_BYTES = 256 << 20
+DEFAULT_BYTES = 128 << 20
 """The budget for the records of all consumers, if the process has no memory limit."""
 
 
