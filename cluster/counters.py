@@ -108,6 +108,8 @@ class RequestDurations:
 
     def __init__(self) -> None:
         self.durations: dict[str, Durations] = {}
+        self.writes = Durations()
+        """The writes that have succeeded, of all APIs. Rejected ones are fast, and would make an outage look good."""
 
     def record_duration(self, name: str, duration_ns: int) -> None:
         """Record one answered request. The name comes from a fixed list, never from a client."""

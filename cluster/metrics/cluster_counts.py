@@ -1,9 +1,10 @@
 """Counts of the cluster from its metadata. Every node computes the same values."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.common.writable import is_writable
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.partition_change import effective_min_isr
 
@@ -23,23 +24,28 @@ class ClusterCounts(NamedTuple):
     under_replicated: int = 0
     under_min: int = 0
     """Partitions with fewer in-sync replicas than min.insync.replicas."""
+    unwritable: int = 0
+    """Partitions in which a write with acks=all would fail, for whatever reason."""
 
 
-async def count_cluster(image: MetadataImage, min_isr: Callable[[str], int]) -> ClusterCounts:
+async def count_cluster(
+    image: MetadataImage, min_isr: Callable[[str], int], full_disks: Collection[int] = ()
+) -> ClusterCounts:
     """Count brokers and partitions in `image`.
 
     Args:
         min_isr: Returns a topic's min.insync.replicas.
+        full_disks: The nodes whose disks are full.
     """
-    partitions = offline = not_preferred = under_replicated = under_min = 0
+    partitions = offline = not_preferred = under_replicated = under_min = unwritable = 0
     async for topic, _, partition in in_slices(image.partitions()):
         partitions += 1
         offline += partition.leader < 0
         not_preferred += partition.leader != partition.preferred_leader
-        if len(partition.isr) < len(partition.replicas):
-            under_replicated += 1
-            required = effective_min_isr(min_isr(topic.name), len(partition.replicas))
-            under_min += len(partition.isr) < required
+        under_replicated += len(partition.isr) < len(partition.replicas)
+        required = effective_min_isr(min_isr(topic.name), len(partition.replicas))
+        under_min += len(partition.isr) < required
+        unwritable += not is_writable(partition.leader, partition.isr, required, full_disks)
     brokers = image.brokers.values()
     fenced = sum(broker.fenced for broker in brokers)
     return ClusterCounts(
@@ -52,4 +58,5 @@ async def count_cluster(image: MetadataImage, min_isr: Callable[[str], int]) -> 
         not_preferred=not_preferred,
         under_replicated=under_replicated,
         under_min=under_min,
+        unwritable=unwritable,
     )

@@ -64,6 +64,8 @@ class CoordinatedGroup(NamedTuple):
     lags: tuple[GroupLag, ...]
     retries: int = 0
     is_outage: bool = False
+    uncommitted: Mapping[str, int] = {}
+    """By topic, the records in assigned partitions in which the group has never committed. Their lag is unknown."""
 
 
 class ClusterFacts(NamedTuple):
@@ -121,11 +123,11 @@ class ClusterCollector:
             if _lag(position, offsets) > 0
         }
         await self._timestamps.look_up(image, behind)
-        groups = []
+        groups, records = [], await _records_by_topic(image, offsets)
         for node_id, group, positions in all_groups:
             lags = [self._lag(position, offsets) async for position in in_slices(positions)]
-            retries = group.retries, group.is_outage
-            groups.append(CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *retries))
+            details = group.retries, group.is_outage, await uncommitted_records(group, records)
+            groups.append(CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *details))
         return ClusterFacts(image, offsets, groups)
 
     def _lag(self, position: PositionState, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> GroupLag:
@@ -155,6 +157,26 @@ async def _offsets(image: MetadataImage, reports: Sequence[NodeReport]) -> dict[
                 offsets = PartitionOffsets(led.log_start, led.high_watermark)
                 by_partition[led.topic, led.partition] = offsets
     return by_partition
+
+
+async def _records_by_topic(
+    image: MetadataImage, offsets: Mapping[tuple[str, int], PartitionOffsets]
+) -> dict[str, dict[int, int]]:
+    """Return the records of the partitions that may have some: 0 for one whose leader has not answered."""
+    records: dict[str, dict[int, int]] = {}
+    async for topic, number, _ in in_slices(image.partitions()):
+        bounds = offsets.get((topic.name, number))
+        if bounds is None or bounds.high_watermark > bounds.log_start:
+            records.setdefault(topic.name, {})[number] = bounds.high_watermark - bounds.log_start if bounds else 0
+    return records
+
+
+async def uncommitted_records(group: GroupReport, records: Mapping[str, Mapping[int, int]]) -> dict[str, int]:
+    """Return a group's `CoordinatedGroup.uncommitted`, given the records of each topic's partitions."""
+    waiting = {topic: dict(records.get(topic, {})) async for topic in in_slices(group.subscribed, 10)}
+    async for position in in_slices(group.positions):
+        waiting.get(position.topic, {}).pop(position.partition, None)
+    return {topic: sum(partitions.values()) for topic, partitions in waiting.items() if partitions}
 
 
 async def _positions(image: MetadataImage, group: GroupReport, reports: Sequence[NodeReport]) -> list[PositionState]:

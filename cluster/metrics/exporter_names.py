@@ -65,6 +65,12 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
             [Sample(labels(consumergroup=group.group_id), int(group.is_outage)) for group in groups],
         ),
         Family(
+            "ottla_consumergroup_records_without_commit",
+            MetricKind.GAUGE,
+            "Records in assigned partitions in which a group has never committed, so that its lag there is unknown.",
+            [Sample(labels(consumergroup=group.group_id), sum(group.uncommitted.values())) for group in groups],
+        ),
+        Family(
             "kafka_consumergroup_current_offset",
             MetricKind.GAUGE,
             "The committed offset of a group, or the start offset of a share group.",
@@ -108,6 +114,9 @@ async def _sums(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         positions.setdefault(key, []).append(position.offset)
         by_topic.setdefault(key, []).append(position.lag)
         ages.setdefault(group.group_id, []).append(position.lag_s)
+    async for group_id, topic in in_slices((group.group_id, topic) for group in groups for topic in group.uncommitted):
+        by_topic.setdefault((group_id, topic), []).append(-1)
+        ages.setdefault(group_id, []).append(-1)
     # A series is absent instead of 0 while an offset or a lag is unknown.
     offsets = {key: sum(parts) async for key, parts in in_slices(positions.items()) if min(parts) >= 0}
     lags = {key: lag async for key, parts in in_slices(by_topic.items()) if (lag := total_lag(parts)) is not None}

@@ -186,12 +186,15 @@ def _transactions(facts: NodeSnapshot) -> Iterator[Family]:
 def _cluster(facts: NodeSnapshot) -> Iterator[Family]:
     """Yield metrics that are the same on all nodes, for alerts that must not depend on which nodes are scraped."""
     counts = facts.cluster
+    # Without a controller, this node accepts no write, and knows of no other that does.
+    unwritable = counts.partitions if facts.controller_id < 0 else counts.unwritable
     for name, meaning, value in (
         ("controller", "The active controller known to this node, -1 if there is none.", facts.controller_id),
         ("http_nodes", "Nodes of the cluster that can be scraped, dead or alive.", counts.http),
         ("offline_partitions", "Partitions without a leader.", counts.offline),
         ("under_replicated_partitions", "Partitions with a replica that is not in sync.", counts.under_replicated),
         ("under_min_isr_partitions", "Partitions below min.insync.replicas: acks=all is refused.", counts.under_min),
+        ("unwritable_partitions", "Partitions in which acks=all fails; all of them without a controller.", unwritable),
     ):
         yield _gauge(f"ottla_cluster_{name}", meaning, value)
 
@@ -259,6 +262,11 @@ def _quorum(facts: NodeSnapshot, prefix: str) -> Iterator[Family]:
 
 def _requests(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
     prefix = "kafka_network_requestmetrics"
+    yield histogram(
+        "ottla_write_latency_seconds",
+        "Time from a write request to its acknowledgement, without the requests that have failed.",
+        [("", facts.writes)],
+    )
     yield Family(
         f"{prefix}_requests{spelling.meter}",
         spelling.meter_kind,

@@ -110,6 +110,8 @@ class NodeSnapshot(NamedTuple):
     requests: Mapping[str, Durations]
     recent: Mapping[str, Durations]
     """The durations of requests in the last minute or two."""
+    writes: Durations
+    """The durations of the writes that have succeeded."""
     loop_delays: Durations
     idle: float
     """The idle share of the event loop."""

@@ -103,7 +103,7 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         async for group, position in in_slices(places)
     ]
     sizes = [(labels(redpanda_group=group.group_id), group) for group in groups]
-    lags = [(where, [lag.lag for lag in group.lags]) for where, group in sizes]
+    lags = [(where, [lag.lag for lag in group.lags] + [-1] * len(group.uncommitted)) for where, group in sizes]
     known = [(where, total, max(parts)) for where, parts in lags if (total := total_lag(parts)) is not None]
     prefix = "redpanda_kafka_consumer_group"
     return [

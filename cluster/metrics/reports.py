@@ -116,6 +116,8 @@ class GroupReport(Struct, frozen=True, array_like=True):
     is_outage: bool = False
     share_topics: Sequence[str] = ()
     """The topics of a share group."""
+    subscribed: Sequence[str] = ()
+    """The topics that the members of a consumer group read."""
 
 
 class NodeReport(Struct, frozen=True, array_like=True):
@@ -197,9 +199,9 @@ class Reporter:
             positions = [
                 CommittedPosition(at.topic, at.partition, at.offset) async for at in in_slices(group.positions)
             ]
-            topics = group.subscribed if group.is_share else ()
+            topics = (group.subscribed, ()) if group.is_share else ((), group.subscribed)
             reports.append(
-                GroupReport(group.group, group.members, tuple(positions), group.retries, group.is_outage, topics)
+                GroupReport(group.group, group.members, tuple(positions), group.retries, group.is_outage, *topics)
             )
         return NodeReport(self.node_id, tuple(partitions), tuple(reports), left_out, share_positions)
 

@@ -184,7 +184,7 @@ class Node:
             await record_access_controls(broker.directory, self.security.access_controls)
             if self.security.is_configured:
                 self._access = NodeAccess(broker, self.security)
-            services = kafka_services(broker, environment, endpoints)
+            services = kafka_services(broker, environment, endpoints, http.counters.requests)
             if self._access is not None:
                 services.log_dir.on_audit_event.add(self._access.audit.record_event)
             broker.produce.slow_requests.set_threshold(self._config.slow_request_threshold_ms)
@@ -410,9 +410,12 @@ def grpc_services(
     return GrpcServices(log_service, admin, groups, messaging)
 
 
-def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: dict[str, Endpoint]) -> KafkaServices:
+def kafka_services(
+    broker: Broker, environment: BrokerEnvironment, endpoints: dict[str, Endpoint], requests: RequestDurations
+) -> KafkaServices:
     """Collect what the Kafka listeners of a broker need, given its advertised `endpoints`."""
     return KafkaServices(
+        requests=requests,
         lease=broker.lease,
         produce=broker.produce,
         fetch=broker.fetch,

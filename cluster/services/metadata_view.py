@@ -174,6 +174,10 @@ class MetadataView:
         layers = self.settings_layers(topic_resource(topic))
         return int(topic_value(layers, "max.message.bytes"))
 
+    def min_insync_replicas(self, topic: str) -> int:
+        """Return a topic's min.insync.replicas, whether it is set on the topic or inherited."""
+        return int(topic_value(self.settings_layers(topic_resource(topic)), "min.insync.replicas"))
+
     def own_settings_layers(self) -> ConfigLayers:
         """Return the settings of this node: cluster-wide, for this broker, and from its configuration file."""
         return config_layers(self.image, node_id=self._node_id, static=self._static)

@@ -39,12 +39,13 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have no leader: they can be neither written nor read"
 
+      # A disconnected node counts all partitions, so it is asked only if no node serves clients.
       - alert: OttlaWritesRefused
-        expr: max(ottla_cluster_under_min_isr_partitions) > 0
+        expr: (max(ottla_cluster_unwritable_partitions and ottla_ready == 1) or max(ottla_cluster_unwritable_partitions)) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions have fewer in-sync replicas than min.insync.replicas: writes with acks=all fail"
+          summary: "Writes with acks=all fail in {{ $value }} partitions: `ottla cluster check` says why"
 
       - alert: OttlaUnderReplicated
         expr: max(ottla_cluster_under_replicated_partitions) > 0

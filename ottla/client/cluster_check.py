@@ -3,7 +3,7 @@
 import asyncio
 import time
 import uuid
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import NamedTuple
 
 from ottla.client.admin import Admin
@@ -14,6 +14,7 @@ from ottla.client.producer import Producer
 from ottla.client.repair import damage_in, describe_log_dirs
 from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
 from ottla.common.wording import counted, named_nodes
+from ottla.common.writable import is_writable
 from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import admin_pb2 as pb
 
@@ -147,10 +148,12 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     problems = []
     if cluster.controller_id < 0:
         problems.append("there is no controller: too few voters are up")
+    full = [broker.node_id for broker in cluster.brokers if broker.disk_full]
+    if unwritable := list(_unwritable(topics, full)):
+        problems.append(f"writes with acks=all fail in {_name_list(unwritable)}")
     gone = [broker.node_id for broker in cluster.brokers if broker.fenced]
     if gone:
         problems.append(f"{named_nodes(gone, 'is', 'are')} unavailable")
-    full = [broker.node_id for broker in cluster.brokers if broker.disk_full]
     if full:
         problems.append(f"the disk is full on {named_nodes(full)}")
     for broker in cluster.brokers:
@@ -169,6 +172,15 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     if behind:
         problems.append(f"a replica is out of sync in {_name_list(behind)}")
     return problems
+
+
+def _unwritable(topics: Sequence[pb.Topic], full_disks: Container[int]) -> Iterator[str]:
+    """Yield the partitions that have a leader, but reject writes."""
+    for topic in sorted(topics, key=lambda topic: _internal_last(topic.name)):
+        for partition in topic.partitions:
+            min_isr = min(topic.min_insync_replicas, len(partition.replicas))
+            if partition.leader_id >= 0 and not is_writable(partition.leader_id, partition.isr, min_isr, full_disks):
+                yield f"{topic.name}-{partition.partition}"
 
 
 def _clock_problems(brokers: Sequence[pb.Broker]) -> list[str]:

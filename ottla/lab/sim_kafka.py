@@ -3,6 +3,7 @@
 import asyncio
 from typing import Any
 
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.kafka.apis.table import dispatcher
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaServer
@@ -54,7 +55,7 @@ class SimKafkaListener(KafkaServer):
     def __init__(self, broker: Broker, advertised: dict[str, Endpoint]) -> None:
         super().__init__(advertised[KAFKA], KafkaLimits.of(broker.config, None))
         self._broker = broker
-        self._services = kafka_services(broker, broker.environment, advertised)
+        self._services = kafka_services(broker, broker.environment, advertised, RequestDurations())
 
     async def open_when_unfenced(self) -> None:
         """Serve until cancelled."""

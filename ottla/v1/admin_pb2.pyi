@@ -433,6 +433,7 @@ class Topic(_message.Message):
     INTERNAL_FIELD_NUMBER: _builtins.int
     MAX_MESSAGE_BYTES_FIELD_NUMBER: _builtins.int
     USES_OBJECT_STORE_FIELD_NUMBER: _builtins.int
+    MIN_INSYNC_REPLICAS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.str
     """A UUID in its usual text form."""
@@ -441,6 +442,8 @@ class Topic(_message.Message):
     """The maximum size of a compressed record batch; larger ones are rejected."""
     uses_object_store: _builtins.bool
     """Whether it is backed up or has remote records. DescribeLogDirs has the details."""
+    min_insync_replicas: _builtins.int
+    """Its min.insync.replicas, whether set on the topic or inherited. 0 from a node of 0.3.0."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
@@ -460,10 +463,11 @@ class Topic(_message.Message):
         internal: _builtins.bool = ...,
         max_message_bytes: _builtins.int = ...,
         uses_object_store: _builtins.bool = ...,
+        min_insync_replicas: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id", "uses_object_store", b"uses_object_store"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "min_insync_replicas", b"min_insync_replicas", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id", "uses_object_store", b"uses_object_store"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from kio.serial import entity_reader, entity_writer
 
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
 from ottla.cluster.groups.records.group_record import (
@@ -201,7 +202,7 @@ def _dispatcher() -> ApiDispatcher:
         SendBudget(1 << 20),
     )
     nobody: Any = SimpleNamespace(connection_lost=None, transaction=lambda *_, **__: None)
-    produce_api = KafkaProduce(handler, MetadataCache(), quotas, nobody)
+    produce_api = KafkaProduce(handler, MetadataCache(), quotas, nobody, RequestDurations())
     return ApiDispatcher(produce_api, fetch, apis, MetadataCache(), nobody, lambda: 0)
 
 

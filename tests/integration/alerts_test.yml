@@ -12,7 +12,8 @@ tests:
       - {series: 'ottla_cluster_controller{instance="a"}', values: "5x30"}
       - {series: 'ottla_cluster_controller{instance="b"}', values: "-1x30"}
       - {series: 'ottla_cluster_offline_partitions{instance="a"}', values: "0x30"}
-      - {series: 'ottla_cluster_under_min_isr_partitions{instance="a"}', values: "0x30"}
+      - {series: 'ottla_cluster_unwritable_partitions{instance="a"}', values: "0x30"}
+      - {series: 'ottla_cluster_unwritable_partitions{instance="b"}', values: "9x30"}
       - {series: 'ottla_cluster_under_replicated_partitions{instance="a"}', values: "0x30"}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "0x30"}
       - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{instance="a"}', values: "4x30"}
@@ -51,7 +52,7 @@ tests:
       - {series: 'ottla_cluster_http_nodes{instance="a"}', values: "2x30"}
       - {series: 'ottla_cluster_controller{instance="a"}', values: "-1x30"}
       - {series: 'ottla_cluster_offline_partitions{instance="a"}', values: "2x30"}
-      - {series: 'ottla_cluster_under_min_isr_partitions{instance="a"}', values: "3x30"}
+      - {series: 'ottla_cluster_unwritable_partitions{instance="a"}', values: "3x30"}
       - {series: 'ottla_cluster_under_replicated_partitions{instance="a"}', values: "4x30"}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "1x30"}
       - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{instance="a"}', values: "4x25 5x5"}

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace
 
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
@@ -90,7 +91,7 @@ async def with_listener(
         listener.unsent,
     )
     dispatcher = ApiDispatcher(
-        KafkaProduce(handler, metadata, quotas, None),  # type: ignore[arg-type]
+        KafkaProduce(handler, metadata, quotas, None, RequestDurations()),  # type: ignore[arg-type]
         fetch,
         dict([api(HeartbeatRequest, answer or at_once), *others]),
         metadata,

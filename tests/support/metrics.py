@@ -34,13 +34,16 @@ def facts(*, is_controller: bool = False) -> NodeSnapshot:
         counts=ReplicaCounts(led=1, behind=1, at_min=1),
         is_controller=is_controller,
         controller_id=2,
-        cluster=ClusterCounts(brokers=2, fenced=1, http=3, topics=1, partitions=2, offline=1, under_min=4),
+        cluster=ClusterCounts(
+            brokers=2, fenced=1, http=3, topics=1, partitions=2, offline=1, under_min=4, unwritable=1
+        ),
         quorum=QuorumFacts(RaftStatus(1, Role.LEADER, 4, 1, 9, 9, 9, 1, 9, 0, members, None, ()), 5, 6, took, 1.5),
         topics={"t": counted},
         total=counted,
         isr_changes=IsrChanges(),
         requests={"Produce": took},
         recent={"Produce": took},
+        writes=took,
         loop_delays=took,
         idle=0.9,
         connections={"KAFKA": 3},

@@ -62,6 +62,11 @@ class Prometheus:
         found = self.get("/api/v1/query", query=expression) or {"result": []}
         return "".join(row["value"][1] for row in found["result"])
 
+    def critical(self) -> set[str]:
+        """Return the names of the critical alerts that fire."""
+        found = self.get("/api/v1/query", query='ALERTS{alertstate="firing",severity="critical"}') or {"result": []}
+        return {row["metric"]["alertname"] for row in found["result"]}
+
     def firing(self) -> set[str]:
         """Return the names of the firing alerts, except OttlaNodeIsSlow, which a busy test machine may trigger."""
         found = self.get("/api/v1/alerts") or {"alerts": []}

@@ -11,7 +11,6 @@ from ottla.cluster.counters import TopicCounters
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.reports import coordinated_groups
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.common.histogram import Durations
 from ottla.common.node_log import get_logger
 
 log = get_logger("console")
@@ -22,7 +21,6 @@ COARSE_STEP_S = 5
 FAILURE_PAUSE_S = 60.0
 FIRST_BUCKET, LAST_BUCKET = 14, 35
 """The buckets of `Durations` that are kept apart: 16 microseconds to 34 seconds."""
-ACKNOWLEDGED = ("Produce", "Publish")
 TRAFFIC = ("records_in", "records_out", "bytes_in", "bytes_out")
 """The first columns of the node's samples and of a topic's."""
 TOPIC_SIZE, TOPIC_HIGH_WATERMARKS = 4, 5
@@ -103,8 +101,7 @@ class NodeSampler:
         counters = self._node.counters
         topics = (counters.traffic.others, *counters.traffic.topics.values())
         traffic = [sum(map(attrgetter(name), topics)) for name in TRAFFIC]
-        produce, publish = (counters.requests.durations.get(name) or Durations() for name in ACKNOWLEDGED)
-        acks = list(map(int.__add__, produce.buckets, publish.buckets))
+        acks = counters.requests.writes.buckets
         buckets = [sum(acks[: FIRST_BUCKET + 1]), *acks[FIRST_BUCKET + 1 : LAST_BUCKET], sum(acks[LAST_BUCKET:])]
         connections = sum(listener.connections for listener in self._node.listeners)
         return [*traffic, now_s, time.process_time(), connections, self._disk_used, *buckets]

@@ -8,6 +8,7 @@ from ottla.cluster.console.history.observed_node import ObservedNode
 from ottla.cluster.console.views.problems import PartitionFaults
 from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.common.writable import is_writable
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.partition_change import effective_min_isr
 
@@ -25,7 +26,7 @@ class PartitionTotals(NamedTuple):
 
 
 class PartitionCensus:
-    """Counts again only when the metadata has changed."""
+    """Counts again only when the metadata or the full disks have changed."""
 
     def __init__(self, node: ObservedNode) -> None:
         self._node = node
@@ -33,12 +34,13 @@ class PartitionCensus:
 
     async def count_partitions(self) -> PartitionTotals:
         """Return the counts of this node's newest metadata."""
-        image = self._node.metadata.image
-        return await self._results.get_result(None, image.position, partial(self._count, image))
+        image, full_disks = self._node.metadata.image, frozenset(self._node.lease.full_brokers)
+        version = image.position, full_disks
+        return await self._results.get_result(None, version, partial(self._count, image, full_disks))
 
-    async def _count(self, image: MetadataImage) -> PartitionTotals:
-        offline, under_min, under, shared = Counter[str](), Counter[str](), Counter[str](), Counter[str]()
-        faults, hosts = PartitionFaults(offline, under_min, under, shared), image.hosts()
+    async def _count(self, image: MetadataImage, full_disks: frozenset[int]) -> PartitionTotals:
+        offline, under_min, under, shared, full = (Counter[str]() for _ in PartitionFaults._fields)
+        faults, hosts = PartitionFaults(offline, under_min, under, shared, full), image.hosts()
         totals = PartitionTotals(faults, Counter(), Counter(), Counter(), Counter(), Counter())
         async for topic, _, partition in in_slices(image.partitions(), 50):
             totals.led[partition.leader] += 1
@@ -47,13 +49,15 @@ class PartitionCensus:
             for node_id in partition.replicas:
                 totals.replicas[node_id] += 1
                 totals.out_of_sync[node_id] += node_id not in partition.isr
+            min_isr = effective_min_isr(self._node.follower.min_insync_replicas(topic.name), len(partition.replicas))
             if partition.leader < 0:
                 offline[topic.name] += 1
+            elif len(partition.isr) < min_isr:
+                under_min[topic.name] += 1
+            elif not is_writable(partition.leader, partition.isr, min_isr, full_disks):
+                full[topic.name] += 1
             elif len(partition.isr) < len(partition.replicas) - len(partition.adding):
-                min_isr = effective_min_isr(
-                    self._node.follower.min_insync_replicas(topic.name), len(partition.replicas)
-                )
-                (under_min if len(partition.isr) < min_isr else under)[topic.name] += 1
+                under[topic.name] += 1
             elif hosts.surplus(partition.target_replicas):
                 shared[topic.name] += 1
         return totals

@@ -55,6 +55,8 @@ class PartitionFaults(NamedTuple):
     under_min_isr: Mapping[str, int] = {}
     under_replicated: Mapping[str, int] = {}
     shared_host: Mapping[str, int] = {}
+    full_disks: Mapping[str, int] = {}
+    """Partitions that have enough in-sync replicas, but too few with room for a record."""
 
 
 class MetadataFacts(NamedTuple):
@@ -122,7 +124,7 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
     yield from _partition_problems(facts.partitions)
     for node_id in facts.full_disks:
         advice = "Enlarge the volume, or delete records. `ottla topics list` shows the topics."
-        yield Problem("critical", f"The disk of node {node_id} is full.", advice, "/topics")
+        yield Problem("warning", f"The disk of node {node_id} is full.", advice, "/topics")
     for node_id in facts.wrong_clocks:
         advice = (
             "Correct it, for example with `chronyc makestep`. Until then the node does not delete any data based on "
@@ -148,6 +150,10 @@ def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
         advice = "Writes with acks=all fail. Start the missing nodes; `ottla cluster describe` shows them."
         verbs = ("has too few in-sync replicas", "have too few in-sync replicas")
         yield _of_partitions("critical", faults.under_min_isr, verbs, advice)
+    if faults.full_disks:
+        advice = "Writes with acks=all fail. Enlarge the volumes, or delete records."
+        verbs = ("rejects writes because of full disks", "reject writes because of full disks")
+        yield _of_partitions("critical", faults.full_disks, verbs, advice)
     if faults.under_replicated:
         advice = "Another failure may make them unavailable. `ottla cluster check --wait 30s` waits for the replicas."
         yield _of_partitions(

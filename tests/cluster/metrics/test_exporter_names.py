@@ -3,8 +3,15 @@
 import asyncio
 from uuid import UUID
 
-from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, GroupLag, PartitionOffsets
+from ottla.cluster.metrics.cluster_facts import (
+    ClusterFacts,
+    CoordinatedGroup,
+    GroupLag,
+    PartitionOffsets,
+    uncommitted_records,
+)
 from ottla.cluster.metrics.exporter_names import families
+from ottla.cluster.metrics.reports import CommittedPosition, GroupReport
 from ottla.common.prometheus import SERIES_MAX, render
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 
@@ -46,6 +53,23 @@ def test_a_sum_is_absent_instead_of_0_while_a_lag_is_unknown() -> None:
     assert [line for line in found.splitlines() if "lag_sum{" in line or "max_lag_seconds{" in line] == [
         'kafka_consumergroup_lag_sum{consumergroup="known",topic="t"} 0',
         'kafka_consumergroup_group_max_lag_seconds{group="known"} 0.0',
+    ]
+
+
+def test_records_before_the_first_commit_make_the_lag_unknown() -> None:
+    report = GroupReport("g", 1, (CommittedPosition("t", 0, 10),), subscribed=["t", "empty"])
+    uncommitted = asyncio.run(uncommitted_records(report, {"t": {0: 9, 1: 7}, "other": {0: 5}}))
+    assert uncommitted == {"t": 7}
+    idle = CoordinatedGroup("idle", 1, 1, (GroupLag("t", 0, 10, 0, 0.0),), uncommitted=uncommitted)
+    behind = CoordinatedGroup("behind", 1, 1, (GroupLag("t", 0, 4, 6, 2.5),), uncommitted=uncommitted)
+    lines = text(facts(2, idle, behind)).splitlines()
+    assert [line for line in lines if "_sum{" in line or "max_lag_seconds{" in line or "commit{" in line] == [
+        'ottla_consumergroup_records_without_commit{consumergroup="idle"} 7',
+        'ottla_consumergroup_records_without_commit{consumergroup="behind"} 7',
+        'kafka_consumergroup_current_offset_sum{consumergroup="idle",topic="t"} 10',
+        'kafka_consumergroup_current_offset_sum{consumergroup="behind",topic="t"} 4',
+        'kafka_consumergroup_lag_sum{consumergroup="behind",topic="t"} 6',
+        'kafka_consumergroup_group_max_lag_seconds{group="behind"} 2.5',
     ]
 
 

@@ -51,11 +51,12 @@ def test_all_problems_are_listed_by_severity() -> None:
         pb.Partition(partition=3, leader_id=-1, replicas=[1, 2]),
         pb.Partition(partition=4, leader_id=-1, replicas=[1]),
     ]
-    topic = pb.Topic(name="t", partitions=partitions)
+    topic = pb.Topic(name="t", partitions=partitions, min_insync_replicas=2)
     whole = pb.DescribeClusterResponse(controller_id=1, brokers=[pb.Broker(node_id=1)])
     assert missing(whole, []) == []
     assert missing(pb.DescribeClusterResponse(controller_id=-1, brokers=brokers), [topic]) == [
         "there is no controller: too few voters are up",
+        "writes with acks=all fail in t-0",
         "node 2 is unavailable",
         "the disk is full on node 2",
         "the clock differs from the others' on node 1",

@@ -4,6 +4,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from time import perf_counter_ns
 from typing import Any
 
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
 from ottla.cluster.listeners.kafka.request import Client, ResponseSlot
@@ -45,8 +46,14 @@ class KafkaProduce:
     """Answers Produce. `metadata` provides the addresses of new leaders."""
 
     def __init__(
-        self, service: ProduceService, metadata: Metadata, quotas: ClientQuotas, transactions: TransactionService
+        self,
+        service: ProduceService,
+        metadata: Metadata,
+        quotas: ClientQuotas,
+        transactions: TransactionService,
+        requests: RequestDurations,
     ) -> None:
+        self._writes = requests.writes
         self._transactions = transactions
         self._quotas = quotas
         self._service = service
@@ -80,6 +87,8 @@ class KafkaProduce:
                 flexible = header.api_version >= FLEXIBLE
                 head = response_header(ApiKey.PRODUCE, header.correlation_id, flexible=flexible)
                 slot.answer((head, self._encode_response(client, results, throttle_s)))
+                if all(result.error is None for result in results):
+                    self._writes.add(committed_ns - received_ns)
                 self._service.slow_requests.note_answered("Produce", client.caller, results, received_ns, committed_ns)
 
             call_when_replicated(results, request.timeout_ms / 1000, respond, self._service.traffic)

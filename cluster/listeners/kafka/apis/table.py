@@ -4,6 +4,7 @@ import random
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
@@ -146,11 +147,14 @@ class KafkaServices(NamedTuple):
     lease: BrokerLease
     share_groups: ShareGroupService
     share_fetch: ShareFetchService
+    requests: RequestDurations
 
 
 def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
     """Return the handlers of all Kafka APIs. `unsent` is the listener's budget for responses."""
-    produce = KafkaProduce(services.produce, services.metadata, services.quotas, services.transactions)
+    produce = KafkaProduce(
+        services.produce, services.metadata, services.quotas, services.transactions, services.requests
+    )
     racks = Racks(
         services.config.node_id,
         services.metadata,

@@ -2,6 +2,7 @@
 
 import pytest
 
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.table import dispatcher
 from ottla.cluster.listeners.kafka.request import Client
@@ -164,7 +165,7 @@ def test_a_fetch_session_belongs_to_its_principal() -> None:
 
     async def run() -> None:
         async with secured_node() as node:
-            services = kafka_services(node.broker, node.broker.environment, {})
+            services = kafka_services(node.broker, node.broker.environment, {}, RequestDurations())
             handler = dispatcher(services, SendBudget(1 << 20))._fetch
             topics = (FetchTopic(topic="orders", partitions=(FetchPartition(),)),)
             session_id = (await fetch(handler, "User:root", FetchRequest(session_epoch=0, topics=topics))).session_id

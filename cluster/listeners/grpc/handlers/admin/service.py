@@ -136,6 +136,7 @@ class GrpcAdmin:
         for topic in topics:
             if not topic.HasField("error"):
                 topic.max_message_bytes = self._admin.max_message_bytes(topic.name)
+                topic.min_insync_replicas = self._admin.min_insync_replicas(topic.name)
                 topic_id = image.topics_by_name[topic.name].topic_id
                 topic.uses_object_store = bool(store_url(image)) or topic_id in image.remote_logs
         return pb.GetMetadataResponse(

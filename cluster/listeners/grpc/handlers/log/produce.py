@@ -138,7 +138,10 @@ class GrpcProduce:
 
     async def respond(self, results: Sequence[Produced], began_ns: int) -> pb.ProduceResponse:
         """Return the results as a message, and record the time since `began_ns`, from `perf_counter_ns`."""
-        self._requests.record_duration("Produce", perf_counter_ns() - began_ns)
+        duration_ns = perf_counter_ns() - began_ns
+        self._requests.record_duration("Produce", duration_ns)
+        if all(result.error is None for result in results):
+            self._requests.writes.add(duration_ns)
         return pb.ProduceResponse(partitions=await map_in_pieces(results, self._produced))
 
     def _produced(self, result: Produced) -> pb.PartitionProduced:

@@ -132,7 +132,9 @@ class GrpcPublish:
     ) -> pb.PublishResponse:
         """Return the `publish_response`, and record the time since `began_ns`, from `perf_counter_ns`."""
         response = publish_response(publishes, offsets)
-        self._requests.record_duration("Publish", perf_counter_ns() - began_ns)
+        duration_ns = perf_counter_ns() - began_ns
+        self._requests.record_duration("Publish", duration_ns)
+        self._requests.writes.add(duration_ns)
         return response
 
 

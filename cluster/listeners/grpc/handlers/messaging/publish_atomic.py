@@ -68,7 +68,9 @@ class GrpcPublishAtomic:
         receipt = await self._service.publish(atomic, max_wait_of(time_left_s))
         await pack(receipt.partition_counts)
         records = iter(publish_response(packed[receipt.partition_counts], receipt.offsets).records)
-        self._requests.record_duration("PublishAtomic", perf_counter_ns() - began_ns)
+        duration_ns = perf_counter_ns() - began_ns
+        self._requests.record_duration("PublishAtomic", duration_ns)
+        self._requests.writes.add(duration_ns)
         return pb.PublishAtomicResponse(
             published=[
                 pb.PublishResponse(records=list(islice(records, len(publish.records)))) for publish in request.publishes
