@@ -48,7 +48,8 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(DURATION_S + 5 *
 def start_nodes(cluster: LocalCluster) -> None:
     """Start the nodes that are down. Always use this, because a node's memory use depends on how it was started."""
     command = [sys.executable, "-m", "ottla", "local", "up", "--dir", str(cluster.folder)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    environment = os.environ | {"PYTHONPATH": str(Path(__file__).with_name("small_budget"))}
+    done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
     assert done.returncode == 0, done.stderr
 
 
