@@ -186,6 +186,15 @@ class HandlerOp(HistoryEvent, frozen=True, tag="handler"):
     error: str = ""
 
 
+class KillAimed(HistoryEvent, frozen=True, tag="kill-aimed"):
+    """The test has tried to kill a service just after a commit, while inputs were waiting."""
+
+    outcome: Literal["landed", "missed", "too fast"]
+    """It is "too fast" if the kill missed, and the service never had a backlog that would outlast a kill."""
+    advice: str = ""
+    """What the user can change, so that the kill lands."""
+
+
 class AppFinished(HistoryEvent, frozen=True, tag="app-finished"):
     """The app has had its time to finish all records, after the last fault."""
 
@@ -386,7 +395,7 @@ _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
     | AppRecordSent | AppResultSeen | AppLogged | HandlerOp | AppFinished | WarningRaised | TopicDescribed
     | TransactionOp | CommittedPollOp | DeleteRecordsOp | TransactionsFinished
-    | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished | ReadOp
+    | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished | ReadOp | KillAimed
 )  # fmt: skip
 
 
@@ -405,11 +414,18 @@ class History:
         self.ready_at = max((ready.time for ready in self.of_type(ClientsReady)), default=0.0)
         self.end = self.events[-1].time if self.events else 0.0
         self.run = next(iter(self.of_type(RunStarted)), RunStarted(0, ChaosScenario("history"), "a cluster", ()))
+        first_fault_at = self.faults[0].start if self.faults else self.end
+        self.warm_up_end = first_fault_at if self.run.planned_faults else 0.0
+        """When the first fault began. A test that plans no faults has no warm-up."""
         self._clients = {client.client: client for client in self.of_type(ClientStarted)}
 
     def of_type(self, kind: type[E]) -> Sequence[E]:
         """Return all events of one type."""
         return cast("Sequence[E]", self._by_type.get(kind, ()))
+
+    def warm_up_explains(self, start: float, end: float, limit_s: float) -> bool:
+        """Return whether a wait stays within a limit without its part before the first fault."""
+        return start < self.warm_up_end and end - self.warm_up_end <= limit_s
 
     @cached_property
     def final_values(self) -> set[str]:

@@ -472,6 +472,11 @@ class ChaosScenario(_Section, frozen=True):
         return any(rule.until_failover for rule in self.faults)
 
     @property
+    def needs_kill_after_commit(self) -> bool:
+        """Whether a kill that misses the moment after a commit is repeated, and counts for the verdict."""
+        return any("kill" in rule.kinds and APP_ROLE in rule.roles and not rule.once for rule in self.faults)
+
+    @property
     def node_settings(self) -> dict[str, str]:
         """The settings of nodes that the test starts."""
         return {"replica.selector.class": "rack-aware"} | self.node_config

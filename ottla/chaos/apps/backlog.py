@@ -29,6 +29,8 @@ GROWTH_MAX_S = 6.0
 SIZE_MIN, SIZE_MAX = 20, 1280
 RATE_MAX = 1000
 """Inputs per second, for a service that is too fast to have a backlog."""
+KEEPS_UP_SHARE = 0.85
+"""A service that finishes this share of them keeps up, because the measured rate varies."""
 
 
 class Backlog:
@@ -66,6 +68,14 @@ class Backlog:
     def is_at_work(self) -> bool:
         """Return whether the service is finishing inputs, and has more of them."""
         return self._is_built and bool(self._finished)
+
+    def outlasts_kill(self) -> bool:
+        """Return whether more inputs wait than the service can finish before a kill takes effect.
+
+        If it keeps up with the highest rate, they only seem to wait, because their results are on the way.
+        """
+        keeps_up = self._finished_during_kill >= KEEPS_UP_SHARE * RATE_MAX * KILL_S
+        return self._is_built and not keeps_up and self.size > self._finished_during_kill
 
     def is_after_commit(self, earlier: Mapping[int, int], committed: Mapping[int, int]) -> bool:
         """Return whether a busy partition has committed inputs of the backlog since the `earlier` offsets."""

@@ -32,7 +32,7 @@ from ottla.chaos.clients.workload import wait_while
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import Injection
 from ottla.chaos.faults.processes import ProcessFault
-from ottla.chaos.history import AppFinished, AppLogged, WarningRaised
+from ottla.chaos.history import AppFinished, AppLogged, KillAimed, WarningRaised
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import SESSION_MARGIN_S, ChaosScenario, FaultMoment
 from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
@@ -56,9 +56,12 @@ MOMENT_WAIT_S: dict[FaultMoment, float] = {"after a commit": 26.0, "before a com
 """The backlog grows for up to six seconds. The first limit leaves time for two commits after SKIP_COMMITS_S."""
 USUAL_OBSTACLES: dict[FaultMoment, str] = {
     "after a commit": "the group made no commit while it had a backlog",
-    "before a commit": "no result appeared ahead of its commit, as is normal with transactions",
+    "before a commit": "no result appeared ahead of its commit",
     "during work": "the service had either no backlog or no results",
 }
+NO_GROUP = "Set `group` in [app]. If the service commits no offsets, give the rule with the kill `once = true`."
+NO_COMMIT = "Let the service commit at least every 10 s, and check that `group` in [app] is its group."
+LATE_KILL = "The kills came too late: use an idle host, or let the service take 20 ms for each record during the test."
 DELAY_FACTOR = 1.5
 """A missing result gets so much more time than the slowest one has needed."""
 WATCH_EVERY_S = 1.0
@@ -101,6 +104,9 @@ class ServiceUnderTest:
         if app.results.command:
             self._query = CommandResults(app.results, IdCommand("results", app.results.service, instances), recorder)
         self._burst, self._backlog_began = FIRST_BURST, 0.0
+        self._had_backlog = False
+        """Whether the backlog of the latest aimed fault was large enough to outlast a kill, when the wait ended."""
+        self._should_aim_again = False
         self._victims: list[str] = []
         """The instances in the order of their next faults."""
         self._has_fault = asyncio.Lock()
@@ -272,10 +278,18 @@ class ServiceUnderTest:
             except ClientError as error:
                 obstacle = f"the offsets of {self.group} were not read: {error}"
         self._warn(f"At {self._recorder.now():.0f} s, a fault could not be timed to come {moment}: {obstacle}.")
+        if moment == "after a commit":
+            is_too_fast = bool(self.group) and not self._had_backlog
+            advice = NO_COMMIT if self.group else NO_GROUP
+            self._recorder.record(KillAimed(self._recorder.now(), "too fast" if is_too_fast else "missed", advice))
+            self._should_aim_again = self._had_backlog
         return False
 
+    def should_aim_again(self) -> bool:
+        return self._should_aim_again
+
     async def _keep_backlog_until(self, moment: FaultMoment) -> bool:
-        committed, commits = await self._committed(), 0
+        committed, commits, self._had_backlog = await self._committed(), 0, False
         self._backlog_began = self._recorder.now()
         while self._recorder.now() < self._backlog_began + MOMENT_WAIT_S[moment]:
             before = self._backlog()
@@ -283,6 +297,7 @@ class ServiceUnderTest:
             await self._input.send_burst(missing)
             earlier, committed = committed, await self._committed()
             backlog = self._backlog()
+            self._had_backlog = backlog.outlasts_kill()
             if moment == "during work" and backlog.is_at_work():
                 return True
             if moment == "after a commit" and committed != earlier and backlog.is_commit_far_ahead(committed):
@@ -372,29 +387,33 @@ class ServiceUnderTest:
             try:
                 await self._perform(begin, instances)
                 await injection.hold(silence_s if kind == "pause" else injection.seconds)
-                if moment:
-                    evidence += await self._confirm_moment(moment, began)
+                if moment and await self._has_landed(moment, began):
+                    evidence += f"; the fault was injected {moment}"
             finally:
                 await self._perform(end, instances)
             return evidence
 
-    async def _confirm_moment(self, moment: FaultMoment, killed_at: float) -> str:
-        """Return a clause for the evidence, while the instances are down. They may have been faster than the kill."""
+    async def _has_landed(self, moment: FaultMoment, killed_at: float) -> bool:
+        """Return whether a fault has met its moment, while the instances are down. They may have been faster."""
         await self._look_again(0)
-        backlog = self._backlog()
-        try:
-            if moment == "after a commit" and not any(
-                self._backlog_began <= sent.start <= killed_at for sent in self.ledger.waiting.values()
-            ):
-                reason = "the service had finished its backlog by then"
-            elif moment == "before a commit" and not backlog.is_before_commit(await self._committed()):
-                reason = "all results were committed by then, as is normal with transactions"
+        reason = ""
+        if moment == "after a commit":
+            if any(self._backlog_began <= sent.start <= killed_at for sent in self.ledger.waiting.values()):
+                attempt = KillAimed(self._recorder.now(), "landed")
             else:
-                return f"; the fault was injected {moment}"
-        except ClientError as error:
-            reason = f"the offsets of {self.group} were not read: {error}"
-        self._warn(f"At {self._recorder.now():.0f} s, a kill may have missed the moment {moment}: {reason}.")
-        return ""
+                attempt = KillAimed(self._recorder.now(), "missed" if self._had_backlog else "too fast", LATE_KILL)
+                reason = "the service had finished its backlog by then"
+            self._recorder.record(attempt)
+            self._should_aim_again = bool(reason)
+        elif moment == "before a commit":
+            try:
+                if not self._backlog().is_before_commit(await self._committed()):
+                    reason = "all results were committed by then"
+            except ClientError as error:
+                reason = f"the offsets of {self.group} were not read: {error}"
+        if reason:
+            self._warn(f"At {self._recorder.now():.0f} s, a kill may have missed the moment {moment}: {reason}.")
+        return not reason
 
     async def fail_sends(self, injection: Injection) -> str:
         """Kill the nodes. Paused ones would later append the requests in their sockets, and so hide a loss.

@@ -1,6 +1,7 @@
 """Checks that a cluster serves its clients normally again while a fault of one node lasts."""
 
 import math
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from statistics import median
 
@@ -43,15 +44,14 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
             yield Anomaly("no-adaptation", slowest.start, text, (fault, slowest), host_explains)
         for name, times in deliveries.items():
             slack_s = GROUP_DELIVERY_SLACK_S if name in groups | readers else DELIVERY_SLACK_S
-            # These partitions still suffer from an earlier fault, whose recovery has its own limit. For example, a
+            # A partition may still suffer from an earlier fault, whose recovery has its own limit. For example, a
             # member could not leave during an outage, and keeps its partitions until its session expires.
-            stalled = {
-                send.partition
-                for send in history.of_type(SendOp)
-                if send.status == "ok"
-                and send.time + DELIVERY_SLACK_S < fault.start < times.get(send.value, history.end)
-            }
-            judged = [send for send in during if send.status == "ok" and send.partition not in stalled]
+            caught_up_at = defaultdict[int, float](float)
+            for send in history.of_type(SendOp):
+                delivered_at = times.get(send.value, history.end)
+                if send.status == "ok" and send.time + DELIVERY_SLACK_S < fault.start < delivered_at:
+                    caught_up_at[send.partition] = max(caught_up_at[send.partition], delivered_at)
+            judged = [send for send in during if send.status == "ok" and send.time >= caught_up_at[send.partition]]
             waits = [(times.get(send.value, history.end) - send.time, send) for send in judged]
             waited_s, send = max(waits, key=lambda wait: wait[0], default=(0.0, slowest))
             if waited_s > slack_s:

@@ -72,3 +72,10 @@ class Anomaly(msgspec.Struct, frozen=True):
     """The inputs of a service that are affected. One anomaly has all of them that belong to the same fault."""
     fault: FaultInjected | None = None
     """The likely cause of an anomaly of a service."""
+    in_warm_up: bool = False
+    """A limit of time was missed only because of a wait before the first fault."""
+
+    @property
+    def is_proof(self) -> bool:
+        """Whether the anomaly fails the test. Otherwise it makes the test inconclusive."""
+        return not (self.host_explains or self.in_warm_up)

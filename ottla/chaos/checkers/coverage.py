@@ -1,10 +1,11 @@
 """Says what the test of a service has left out, so that a pass claims no more than was tested."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from ottla.chaos.history import History
+from ottla.chaos.history import History, KillAimed
 from ottla.chaos.scenario import APP_ROLE, AppWorkload
+from ottla.common.wording import counted
 
 RECONNECT_S = 15.0
 """An allowance for the start of the nodes and for a client's backoff, which is up to 10 s in librdkafka."""
@@ -16,6 +17,23 @@ def doubts_about_round(history: History) -> Iterator[str]:
     if missing:
         names = ", ".join(f"{kind} on {role}" for kind, role in missing)
         yield f"A pass needs one full round of faults, but the test did not run {names}. The warnings say why."
+
+
+def missed_kills(history: History) -> Sequence[KillAimed]:
+    """Return the attempts to kill the service after a commit, if the scenario needs such a kill and none has landed."""
+    attempts = history.of_type(KillAimed)
+    has_landed = any(attempt.outcome == "landed" for attempt in attempts)
+    return attempts if history.run.scenario.needs_kill_after_commit and not has_landed else ()
+
+
+def doubts_about_kills(history: History) -> Iterator[str]:
+    """Say what to change if no kill has landed after a commit, although the service had a backlog."""
+    attempts = missed_kills(history)
+    for attempt in [attempt for attempt in attempts if attempt.outcome == "missed"][-1:]:
+        yield (
+            f"In {counted(len(attempts), 'attempt')}, no kill came just after a commit, which is when a service loses "
+            f"records. {attempt.advice}"
+        )
 
 
 def warnings_about_kills(history: History, app: AppWorkload) -> Iterator[str]:

@@ -75,7 +75,7 @@ def measure_downtime(history: History) -> list[ClientDowntime]:
     waits: dict[tuple[bool, str, int], list[Wait]] = defaultdict(list)
 
     def add_wait(send: SendOp, client: str, end: float, *, reads: bool, succeeded: bool) -> None:
-        # The warm-up is not downtime. But a client that works through its backlog from that time is being served.
+        # The clients' start is not downtime. But one that works through its backlog from that time is being served.
         if end >= history.ready_at:
             waits[reads, client, send.partition].append(Wait(end, max(send.start, history.ready_at), succeeded))
 
@@ -161,19 +161,26 @@ def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Ite
                     text = f"{gap.client} waited {gap.seconds:.2f} s for partition {gap.partition}, {gap.occasion}"
                     text += f"; the limit is {limit:g} s ({key})"
                     host_explains = seconds - host_delay_s(history, gap.start, gap.end) <= limit
-                    yield Anomaly(name, gap.start, text, _proof(history, gap), host_explains)
+                    in_warm_up = history.warm_up_explains(gap.start, gap.end, limit)
+                    yield Anomaly(name, gap.start, text, _proof(history, gap), host_explains, in_warm_up=in_warm_up)
         if downtime.availability < limits.availability:
-            text = (
-                f"partition {downtime.partition} was available to {downtime.client} for {downtime.availability:.2%} "
-                "of the time"
-            )
-            text += f", less than {limits.availability:.2%}"
-            down = [gap for gap in downtime.gaps if gap.seconds >= DOWNTIME_MIN_S and gap.end <= history.outage_at]
-            delay_s = sum(host_delay_s(history, gap.start, gap.end) for gap in down)
-            own_share = 1 - delay_s / sum(gap.seconds for gap in down)
-            host_explains = (1 - downtime.availability) * own_share <= 1 - limits.availability
-            worst = max(down, key=lambda gap: gap.seconds)
-            yield Anomaly("availability", worst.start, text, _proof(history, worst), host_explains)
+            yield _low_availability(history, downtime, limits.availability)
+
+
+def _low_availability(history: History, downtime: ClientDowntime, limit: float) -> Anomaly:
+    text = (
+        f"partition {downtime.partition} was available to {downtime.client} for {downtime.availability:.2%} "
+        f"of the time, less than {limit:.2%}"
+    )
+    down = [gap for gap in downtime.gaps if gap.seconds >= DOWNTIME_MIN_S and gap.end <= history.outage_at]
+
+    def is_met_without(excused_s: float) -> bool:
+        return (1 - downtime.availability) * (1 - excused_s / sum(gap.seconds for gap in down)) <= 1 - limit
+
+    host_explains = is_met_without(sum(host_delay_s(history, gap.start, gap.end) for gap in down))
+    in_warm_up = is_met_without(sum(max(0, min(gap.end, history.warm_up_end) - gap.start) for gap in down))
+    worst = max(down, key=lambda gap: gap.seconds)
+    return Anomaly("availability", worst.start, text, _proof(history, worst), host_explains, in_warm_up=in_warm_up)
 
 
 def _check_acknowledgements(history: History, downtimes: Sequence[ClientDowntime], limit_s: float) -> Iterator[Anomaly]:
@@ -191,10 +198,12 @@ def _check_acknowledgements(history: History, downtimes: Sequence[ClientDowntime
             text += f", {wait.occasion}; the limit is {limit_s:g} s (downtime_seconds)"
             host_explains = wait.seconds - host_delay_s(history, start, send.time) <= limit_s
             proof = (wait.fault, send) if wait.fault else (send,)
-            late[send.client, send.partition, wait.fault].append(Anomaly("downtime", start, text, proof, host_explains))
+            in_warm_up = history.warm_up_explains(start, send.time, limit_s)
+            anomaly = Anomaly("downtime", start, text, proof, host_explains, in_warm_up=in_warm_up)
+            late[send.client, send.partition, wait.fault].append(anomaly)
     for anomalies in late.values():
-        # The longest wait that the host does not explain stands for the others.
-        yield min(anomalies, key=lambda anomaly: anomaly.host_explains)
+        # The longest wait that has no excuse stands for the others.
+        yield max(anomalies, key=lambda anomaly: anomaly.is_proof)
 
 
 def _proof(history: History, gap: Gap) -> tuple[HistoryEvent, ...]:

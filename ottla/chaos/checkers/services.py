@@ -1,5 +1,6 @@
 """Checks the promises of a service, of which the test sees only the inputs and the results."""
 
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -44,6 +45,8 @@ CAUSES_OF_LOST_REQUESTS = (
     "The input command prints the id of a request that has failed, as `curl` without `-f` allows.",
 )
 PARTICIPLES = {"kill": "killed", "pause": "paused", "restart": "restarted", "isolate": "cut off"}
+OVERTAKING_S = 1.0
+"""A service may finish a later input so long before it would have finished an earlier one."""
 LONGER_PAUSE_UNSEEN_S = 3.0
 """If a command showed results later than this, it had failed or hung."""
 
@@ -95,6 +98,11 @@ class ServiceChecker:
         for event in history.events:
             ledger.add(event)
         self._acknowledged = [sent for sent in ledger.inputs.values() if sent.status == "ok"]
+        self._finished_in = defaultdict[int, list[AppRecordSent]](list)
+        """The finished inputs of each partition, by offset."""
+        for sent in sorted(self._acknowledged, key=_offset):
+            if sent.id in ledger.finished:
+                self._finished_in[sent.partition].append(sent)
         self._name = f"`{app.service}`" if app.service else "the service"
         self._pauses = list(self._measure_pauses())
         self._repeated = list(self._find_repeated())
@@ -108,7 +116,7 @@ class ServiceChecker:
             yield from self._by_fault("unhandled", (self._missing(sent) for sent in waiting if sent.id in lost))
             if stalled := [sent for sent in waiting if sent.id not in lost]:
                 # All that follow the first one wait for the same reason.
-                fault, by_host = self._nearest_fault(stalled[0]), host_delayed_wait(self._history, finished.time)
+                fault, by_host = self._fault_of_missing(stalled[0]), host_delayed_wait(self._history, finished.time)
                 violations = (self._missing(sent)._replace(fault=fault) for sent in stalled)
                 yield from self._by_fault("app-stalled", violations, host_explains=by_host)
         if self._app.promise == "exactly-once":
@@ -118,13 +126,15 @@ class ServiceChecker:
         yield from self._long_pauses()
 
     def _missing(self, sent: AppRecordSent) -> _Violation:
-        return _Violation(sent, self._nearest_fault(sent), (sent, *self._ledger.results.get(sent.id, ())[-2:]))
+        return _Violation(sent, self._fault_of_missing(sent), (sent, *self._ledger.results.get(sent.id, ())[-2:]))
 
     def _find_repeated(self) -> Iterator[_Violation]:
         for sent in self._ledger.inputs.values():
             results = self._ledger.results.get(sent.id, ())
             if extra := next((result for result in results if result.count > self._results.per_input), None):
-                yield _Violation(sent, self._fault_before(extra), (sent, *results[: self._results.per_input + 1]))
+                yield _Violation(
+                    sent, self._fault_between(sent, extra), (sent, *results[: self._results.per_input + 1])
+                )
 
     def _first_results_by_key(self) -> Iterable[list[tuple[AppRecordSent, AppResultSeen]]]:
         by_key = defaultdict[str, list[tuple[AppRecordSent, AppResultSeen]]](list)
@@ -140,7 +150,9 @@ class ServiceChecker:
             for sent, result in pairs:
                 earlier, its_result = latest.get(result.partition, (sent, result))
                 if result.offset < its_result.offset:
-                    yield _Violation(sent, self._fault_before(its_result), (earlier, sent, result, its_result))
+                    yield _Violation(
+                        sent, self._fault_between(earlier, its_result), (earlier, sent, result, its_result)
+                    )
                 else:
                     latest[result.partition] = sent, result
 
@@ -177,17 +189,26 @@ class ServiceChecker:
                 when = f"after {_what_happened(pause.fault)}" if pause.fault else f"from {pause.start:.1f} s"
                 text = f"{self._name} finished no {what} for {seconds:.1f} s {when}; the limit is {limit_s:g} s"
                 by_host = seconds - host_delay_s(self._history, pause.start, pause.end) <= limit_s
-                yield Anomaly("app-pause", pause.start, text, host_explains=by_host, fault=pause.fault)
+                in_warm_up = self._history.warm_up_explains(pause.start, pause.end, limit_s)
+                yield Anomaly("app-pause", pause.start, text, (), by_host, fault=pause.fault, in_warm_up=in_warm_up)
 
-    def _nearest_fault(self, sent: AppRecordSent) -> FaultInjected | None:
-        def distance(fault: FaultInjected) -> float:
-            return max(fault.start - sent.time, sent.start - fault.time)
+    def _fault_of_missing(self, sent: AppRecordSent) -> FaultInjected | None:
+        """Return the fault at the time when an input was due. In a backlog, that is long after it was sent.
 
-        nearest = min(self._history.faults, key=distance, default=None)
-        return nearest if nearest is not None and distance(nearest) <= AFTERMATH_S else None
+        A record was due between the results of its neighbours. The neighbours of a request are unknown.
+        """
+        start, end = sent.start, sent.time + AFTERMATH_S
+        if sent.partition >= 0:
+            inputs, results = self._finished_in[sent.partition], self._ledger.finished
+            index = bisect_left(inputs, sent.offset, key=_offset)
+            end = results[inputs[index].id].time + OVERTAKING_S if index < len(inputs) else self._history.end
+            start = max(start, min(results[inputs[index - 1].id].time, end)) if index else start
+        faults = [fault for fault in self._history.faults if fault.start <= end and start <= fault.time + AFTERMATH_S]
+        return min(faults, key=lambda fault: max(0, start - fault.time), default=None)
 
-    def _fault_before(self, result: AppResultSeen) -> FaultInjected | None:
-        return next((fault for fault in reversed(self._history.faults) if fault.start <= result.time), None)
+    def _fault_between(self, sent: AppRecordSent, result: AppResultSeen) -> FaultInjected | None:
+        faults = (fault for fault in reversed(self._history.faults) if fault.start <= result.time)
+        return next((fault for fault in faults if sent.start <= fault.time + AFTERMATH_S), None)
 
     def _by_fault(
         self, name: str, violations: Iterable[_Violation], *, host_explains: bool = False
@@ -223,7 +244,7 @@ class ServiceChecker:
         name = anomalies[0].name
         similar = [anomaly for anomaly in anomalies if anomaly.name == name]
         count = sum(len(anomaly.ids) for anomaly in similar)
-        # A mistake that needs no fault is the more important news, and the faults may have nothing to do with it.
+        # A mistake that seems to need no fault is the more important news.
         main = max(similar, key=lambda anomaly: (anomaly.fault is None, len(anomaly.ids)))
         inputs = [self._ledger.inputs[input_id] for input_id in main.ids]
         if name == "app-stalled" or count == 1:
@@ -308,6 +329,10 @@ class ServiceChecker:
         )
 
 
+def _offset(sent: AppRecordSent) -> int:
+    return sent.offset
+
+
 def _what_happened(fault: FaultInjected) -> str:
     if fault.kind not in PARTICIPLES or len(fault.nodes) > 1:
         return f"the {fault}"
@@ -318,7 +343,7 @@ def _what_happened(fault: FaultInjected) -> str:
 def _when(fault: FaultInjected | None, inputs: Sequence[AppRecordSent]) -> str:
     """Return when inputs were sent, such as "just before `billing` was killed at 21.4 s"."""
     if fault is None:
-        return f"from {min(sent.start for sent in inputs):.1f} s onwards, unrelated to any fault"
+        return f"from {min(sent.start for sent in inputs):.1f} s onwards; the test does not know the cause"
     before = [fault.start - sent.start for sent in inputs if sent.start <= fault.start]
     if len(before) == len(inputs):
         return f"{'just ' * (max(before) <= AFTERMATH_S)}before {_what_happened(fault)}"

@@ -32,7 +32,8 @@ def check_throughput(history: History, rates: dict[int, int]) -> Iterator[Anomal
     for second, count in rates.items():
         if count < minimum:
             text = f"second {second} had {counted(count, 'acknowledgement')}, fewer than {minimum}"
-            yield Anomaly("throughput", second, text, host_explains=host_delay_s(history, second, second + 1) > 0)
+            by_host = host_delay_s(history, second, second + 1) > 0
+            yield Anomaly("throughput", second, text, host_explains=by_host, in_warm_up=second < history.warm_up_end)
 
 
 def check_leaders(history: History) -> Iterator[Anomaly]:

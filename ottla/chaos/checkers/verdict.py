@@ -9,7 +9,13 @@ import msgspec
 from ottla.chaos.checkers.adaptation import check_adaptation, doubts_about_adaptation
 from ottla.chaos.checkers.anomaly import CHECKS, Anomaly
 from ottla.chaos.checkers.consumers import check_consumers
-from ottla.chaos.checkers.coverage import doubts_about_round, warnings_about_kills, warnings_about_sends
+from ottla.chaos.checkers.coverage import (
+    doubts_about_kills,
+    doubts_about_round,
+    missed_kills,
+    warnings_about_kills,
+    warnings_about_sends,
+)
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
 from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
@@ -96,14 +102,14 @@ def judge_history(history: History) -> Verdict:
     except SearchLimitError as error:
         doubts.append(f"The check for linearizability gave up: {error}.")
     order = list(CHECKS)
-    anomalies.sort(key=lambda anomaly: (anomaly.host_explains, order.index(anomaly.name), anomaly.time))
+    anomalies.sort(key=lambda anomaly: (not anomaly.is_proof, order.index(anomaly.name), anomaly.time))
     counts, examples = _count_anomalies(anomalies)
     warnings, unused = list(host_warnings(history)), _unused_checks(history, rates)
     acknowledged = sum(send.status == "ok" for send in history.of_type(SendOp))
     faults, skipped = history.faults, _skipped_kinds(history, history.run.scenario.faults)
     result: Literal["pass", "fail", "inconclusive"]
-    if anomalies and all(anomaly.host_explains for anomaly in anomalies):
-        result, explanation = "inconclusive", f"The host was overloaded, which may be why {examples[0].text}."
+    if anomalies and not anomalies[0].is_proof:
+        result, explanation = "inconclusive", _excuse(anomalies[0])
     elif service and anomalies and anomalies[0].ids:
         result, explanation = "fail", service.summary(anomalies)
     elif anomalies:
@@ -114,8 +120,7 @@ def judge_history(history: History) -> Verdict:
     else:
         held = service.success() if service else f"Every guarantee held for {_work(history, acknowledged)}"
         result, explanation = "pass", f"{held}, despite {counted(len(faults), 'fault')}."
-        if skipped:
-            explanation += f" {counted(len(skipped), 'kind of fault was', 'kinds of faults were')} not tested."
+        explanation = " ".join([explanation, *_untested(history, skipped)])
     if skipped and not history.of_type(RunAborted):
         warnings.append(f"The test ran out of time. Raise `seconds` to also test {listed(skipped)}.")
     if unprotected := sends_during_epoch_bumps(history):
@@ -138,6 +143,20 @@ def judge_history(history: History) -> Verdict:
         downtime=downtime,
         service=service.outcome(examples) if service else None,
     )
+
+
+def _excuse(anomaly: Anomaly) -> str:
+    if anomaly.host_explains:
+        return f"The host was overloaded, which may be why {anomaly.text}."
+    return f"The cluster was too slow before any fault was injected, perhaps because its host is busy: {anomaly.text}."
+
+
+def _untested(history: History, skipped_kinds: Sequence[str]) -> Iterator[str]:
+    """Yield what a pass does not cover."""
+    if skipped_kinds:
+        yield f"{counted(len(skipped_kinds), 'kind of fault was', 'kinds of faults were')} not tested."
+    if missed_kills(history):
+        yield "A crash just after a commit was not tested, because the service is too fast to have a backlog."
 
 
 def _scenario_warnings(history: History, *, has_passed: bool) -> Iterator[str]:
@@ -171,12 +190,14 @@ def _observed_anomalies(history: History) -> Iterator[Anomaly]:
         limit_s = history.run.scenario.guarantees.downtime_seconds if violation.name == "no-failover" else None
         is_wait = violation.name in ("no-recovery", "no-failover")
         host_explains = is_wait and host_delayed_wait(history, violation.time, limit_s)
-        yield Anomaly(violation.name, violation.time, violation.text, (), host_explains)
+        in_warm_up = is_wait and violation.time <= history.warm_up_end
+        yield Anomaly(violation.name, violation.time, violation.text, (), host_explains, in_warm_up=in_warm_up)
 
 
 def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[str]:
     """Return the reasons why the absence of anomalies proves nothing."""
     yield from doubts_about_round(history)
+    yield from doubts_about_kills(history)
     yield from _doubts_about_faults(history)
     yield from doubts_about_adaptation(history)
     if history.run.scenario.app is not None and not history.run.scenario.service:

@@ -20,7 +20,7 @@ class _Weakness(NamedTuple):
     anomalies: tuple[str, ...]
     """What the setting can cause."""
     faults: tuple[str, ...] = ()
-    """One of these kinds of faults is needed for that. Empty for any."""
+    """A loss needs one of these kinds of faults. Empty for any."""
 
 
 ACKS = _Weakness(
@@ -41,19 +41,23 @@ UNCLEAN = _Weakness(
     SCENARIO.format("stale-replica"),
     (*LOSSES, *REPEATS),
 )
-DAMAGE = ("lose-data", "flip-bit", "zero-bytes", "truncate-file", "delete-file", "rot", "damage-at-restart")
+DAMAGE = (
+    "lose-data", "flip-bit", "zero-bytes", "truncate-file", "delete-file", "rot", "damage-at-restart",
+    "damage-at-outage",
+)  # fmt: skip
 ONE_IN_SYNC = _Weakness(
     "min.insync.replicas=1",
     "while the followers are behind, damage to the leader's disk loses acknowledged records",
     "No scenario tests this, because disks are damaged only while all replicas are in sync.",
     LOSSES,
-    (*DAMAGE, "damage-at-outage"),
+    DAMAGE,
 )
 ONE_REPLICA = _Weakness(
     "one replica",
     "a partition is unavailable while its node is down, and is lost if the disk fails",
     "Use three replicas in production.",
     (*LOSSES, *OUTAGES),
+    DAMAGE,
 )
 NO_SPARE = _Weakness(
     "{0} replicas that must all be in sync", "writes stop when one node fails", SCENARIO.format("failover"), OUTAGES
@@ -69,19 +73,28 @@ def describe_weak_settings(history: History, anomalies: Collection[Anomaly]) -> 
     for client in history.of_type(ClientStarted):
         for weakness in _client_weaknesses(client):
             owners.setdefault(weakness, []).append(client.client)
-    # The settings of a topic cannot explain what a service has done without a fault of a node, or with the
-    # sends that the test has made fail.
-    others = [anomaly for anomaly in anomalies if not (anomaly.fault and anomaly.fault.fails_sends)]
-    possible = {anomaly.name for anomaly in others if (anomaly.fault.nodes if anomaly.fault else not anomaly.ids)}
-    kinds, lines = {fault.kind for fault in history.faults}, []
+    lines = []
     for weakness, names in owners.items():
         text = f"{weakness.setting} ({', '.join(names)}): {weakness.risk}."
-        has_fault = not weakness.faults or not kinds.isdisjoint(weakness.faults)
         if not anomalies:
             lines.append(f"Risky setting: {text} {weakness.advice}")
-        elif has_fault and not possible.isdisjoint(weakness.anomalies):
+        elif any(_can_explain(weakness, anomaly, history) for anomaly in anomalies):
             lines.append(f"This setting may have caused the failure: {text}")
     return lines
+
+
+def _can_explain(weakness: _Weakness, anomaly: Anomaly, history: History) -> bool:
+    if anomaly.name not in weakness.anomalies:
+        return False
+    is_loss = anomaly.name in LOSSES
+    if history.run.scenario.service and anomaly.name in ("unhandled", "app-pause"):
+        # A service has bugs of its own, so only a fault that is known to have this effect counts as evidence. A cluster
+        # that loses records for other reasons also loses those of the test's own clients.
+        fault = anomaly.fault
+        if fault is None or not fault.nodes or fault.fails_sends:
+            return False
+        return not is_loss or fault.kind in weakness.faults
+    return not (is_loss and weakness.faults) or any(fault.kind in weakness.faults for fault in history.faults)
 
 
 def _topic_weaknesses(topic: TopicDescribed) -> Iterator[_Weakness]:

@@ -67,6 +67,8 @@ class FailoverCheck:
         self._limit_s = guarantees.downtime_seconds
         self._clients = [(producers, self._limit_s), (readers, guarantees.read_downtime_seconds)]
         self._send_interval_s = scenario.workload.partitions / scenario.workload.rate
+        self._began_at = recorder.now()
+        """Before the fault's command. The fault takes effect at an unknown moment of that command."""
         self._replaced_at: float | None = None
         self.outcome = ""
         """A phrase for the fault's evidence, when the check has ended."""
@@ -74,7 +76,7 @@ class FailoverCheck:
     async def has_ended(self, node: int, start: float, earliest_end: float) -> bool:
         """Return whether the fault may end, because the failover is complete or has exceeded its limit.
 
-        Times count from `start`, when the fault's command had returned. Only what clients receive after `earliest_end`
+        Limits count from `start`, when the fault's command had returned. Only what clients receive after `earliest_end`
         counts, because earlier responses may have been in flight.
         """
         now = self._recorder.now()
@@ -85,7 +87,7 @@ class FailoverCheck:
                     self._report(f"{self._limit_s:g} s after node {node} failed, no other node was {role}")
                 return bool(self.outcome)
             self._replaced_at = now
-        replaced = f"other nodes took over in {self._replaced_at - start:.2f} s"
+        replaced = f"other nodes took over within {self._replaced_at - self._began_at:.2f} s"
         unserved = list(self._unserved(start, max(self._replaced_at, earliest_end)))
         for name, partition, deadline in unserved:
             if now > deadline:

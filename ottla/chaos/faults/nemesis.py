@@ -34,6 +34,10 @@ class TestedService(Protocol):
         """Keep the service busy, and return at that moment. Returns False, with a warning, if it was not observed."""
         ...
 
+    def should_aim_again(self) -> bool:
+        """Return whether no kill has landed after a commit so far, and another attempt may do so."""
+        ...
+
     async def build_backlog(self) -> None:
         """Return at a moment at which the service has records in flight."""
         ...
@@ -131,13 +135,27 @@ class Nemesis:
             if self._recorder.now() > began + self._scenario.seconds and is_optional:
                 is_over = True
                 continue
-            self._start_fault(number, await self._aim(fault), nodes, rng)
+            if not await self._start_with_repeats(number, fault, nodes, rng):
+                return
             if fault.extends_test:
                 if not await self._wait_for_recovery():
                     return
                 began += self._recorder.now() - due
         await self._wait_until(began + self._scenario.seconds)
         await self._wait_for_recovery()
+
+    async def _start_with_repeats(
+        self, number: int, fault: PlannedFault, nodes: tuple[int, ...], rng: random.Random
+    ) -> bool:
+        """Start a fault, and repeat it while it misses its moment. Returns whether more faults may follow."""
+        self._start_fault(number, await self._aim(fault), nodes, rng)
+        for _ in range(fault.repeats):
+            if not await self._wait_for_recovery():
+                return False
+            if self._service is None or not self._service.should_aim_again():
+                break
+            self._start_fault(number, await self._aim(fault), nodes, rng)
+        return True
 
     def _has_delayed_records(self) -> bool:
         """Return whether a record that was sent before the end of the last fault still waits."""
@@ -242,7 +260,7 @@ class Nemesis:
             if injection.held_at and KINDS[fault.kind].can_wait_for_failover and not instances:
                 command_s = injection.held_at[0] - start
                 if evidence and injection.failover is not None and command_s >= COMMAND_NOTABLE_S:
-                    evidence += f" (injecting the fault took another {command_s:.2f} s)"
+                    evidence += f" (including {command_s:.2f} s to inject the fault)"
         except ChaosError as error:
             recorder.record(RunAborted(recorder.now(), str(error)))
             self._interrupted.set()

@@ -32,6 +32,7 @@ MOMENTS: dict[str, tuple[FaultMoment | None, ...]] = {
     "restart": ("during work", None),
 }
 """The faults of a service take these in turn. Without a moment they hit one instance, so that the others take over."""
+KILL_REPEATS = 3
 
 
 class PlannedFault(NamedTuple):
@@ -53,6 +54,8 @@ class PlannedFault(NamedTuple):
     """This is the outage that lasts longer than the service's delivery timeout."""
     moment: FaultMoment | None = None
     """The moment that a fault of the service waits for."""
+    repeats: int = 0
+    """How often it is repeated if it misses that moment."""
 
     @property
     def is_exclusive(self) -> bool:
@@ -129,6 +132,11 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     for kind in MOMENTS:
         may_repeat = any(choice[1:] == (kind, APP_ROLE) for choice in repeated)
         plan = _with_moments(plan, kind, scenario.service, may_repeat=may_repeat)
+    if scenario.needs_kill_after_commit:
+        plan = [
+            fault._replace(repeats=KILL_REPEATS) if fault.is_required and fault.moment == "after a commit" else fault
+            for fault in plan
+        ]
     if scenario.service and scenario.service.outage_s:
         # It comes last, because a later fault could make the group deliver the dropped records again.
         at = max(scenario.seconds, plan[-1].at)

@@ -140,8 +140,9 @@ class ReportPage:
     def _add_anomalies(self) -> None:
         if self._verdict.anomalies:
             self._add_heading("Anomalies", "Each time is a link to the timeline.")
-        name = ""
-        for number, anomaly in enumerate(self._verdict.anomalies, 1):
+        name, names = "", [anomaly.name for anomaly in self._verdict.anomalies]
+        numbered = enumerate(self._verdict.anomalies, 1)
+        for number, anomaly in sorted(numbered, key=lambda pair: names.index(pair[1].name)):
             if is_first := anomaly.name != name:
                 name = anomaly.name
                 add_element(self._section, "h3", f"{name}: {self._verdict.checks[name]:,} found")
@@ -254,7 +255,7 @@ class ReportPage:
         finder = FailoverFinder(self._history, self._verdict)
         failovers = finder.failovers()
         note = (
-            "Times are measured from when the command that injected the fault returned. The test polls for leaders "
+            "Times are upper bounds: they count from the start of the fault's command. The test polls for leaders "
             "every 50 ms and for the controller every 200 ms, so clients may see a change first. The longest gap in "
             "acks is shown for each protocol, and may begin with a send shortly before the fault."
         )
@@ -280,16 +281,15 @@ class ReportPage:
         link.tail = f": new {' and '.join(roles)}, {gap}"
         ends = [self._history.end if phase.end is None else phase.end for phase in failover.phases]
         scale = PHASES_WIDTH / (max(ends) - fault.start or 1.0)
-        rows, returned = [], fault.start + fault.command_s
+        rows = []
         if fault.command_s >= COMMAND_NOTABLE_S:
             bar = _CellBar(0, fault.command_s * scale, PHASES_WIDTH, "shade")
-            rows.append((f"the command returned, after {_seconds(fault.command_s)}", _seconds(0), bar))
+            rows.append(("the command returned", _seconds(fault.command_s), bar))
         for phase, end in zip(failover.phases, ends, strict=True):
             bar = _CellBar(
                 max(phase.start - fault.start, 0) * scale, (end - fault.start) * scale, PHASES_WIDTH, phase.css
             )
-            time = "earlier" if end < returned else _seconds(end - returned)
-            rows.append((phase.text, "never" if phase.end is None else time, bar))
+            rows.append((phase.text, "never" if phase.end is None else _seconds(max(end - fault.start, 0)), bar))
         _add_rows(details, (), rows)
 
     def _add_isr_changes(self) -> None:

@@ -22,6 +22,8 @@ MEMBER = ClientStarted(0, "c", reads=True, group="g")
         # The consumer has not recovered from an earlier fault.
         ([ClientStarted(0, "c", reads=True), send(1, "2c"), send(16, "1b"), poll(19, "0a 1b 2c")], 0),
         ([MEMBER, send(1, "2c"), send(16, "1b"), poll(50, "0a 1b 2c")], 0),
+        # It has recovered, and stalls again.
+        ([MEMBER, send(1, "2c"), poll(5.1, "0a 2c"), send(16, "1b"), poll(50, "1b")], 1),
         ([MEMBER, send(16, "1b"), poll(50, "0a 1b")], 1),
     ],
 )

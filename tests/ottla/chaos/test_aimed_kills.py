@@ -1,19 +1,31 @@
 """Kills wait for the moments around a commit, which the test sees in the offsets of the service's group."""
 
+from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.chaos.apps.backlog import RATE_MAX, SIZE_MAX, SIZE_MIN, Backlog
 from ottla.chaos.apps.groups import GroupSearch
 from ottla.chaos.checkers.coverage import warnings_about_kills
 from ottla.chaos.checkers.ledger import Ledger
+from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.plan import MOMENTS, plan_faults
-from ottla.chaos.history import AppRecordSent, AppResultSeen, FaultInjected, History, WarningRaised
+from ottla.chaos.history import (
+    AppRecordSent,
+    AppResultSeen,
+    FaultInjected,
+    History,
+    KillAimed,
+    RunStarted,
+    WarningRaised,
+)
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario_files import parse_scenario
 from ottla.lab.loop import simulate
+from tests.support.bad_services import history, result
 
 
 @pytest.mark.parametrize(
@@ -66,6 +78,11 @@ def test_a_commit_is_far_ahead_if_its_inputs_outlast_the_start_of_a_kill() -> No
     assert [backlog.is_commit_far_ahead({0: offset}) for offset in (140, 150, 151)] == [False, False, True]
 
 
+def test_a_service_that_keeps_up_with_the_highest_rate_has_no_backlog() -> None:
+    counts = (40, 60), (400, 60), (RATE_MAX, 600)
+    assert [backlog_of(partition).outlasts_kill() for partition in counts] == [True, False, False]
+
+
 def test_a_result_is_ahead_of_its_commit_until_the_next_offset_is_committed() -> None:
     assert backlog_of((5, 30)).is_before_commit({0: 104})
     assert not backlog_of((5, 30)).is_before_commit({0: 105})
@@ -116,3 +133,27 @@ def test_only_a_wrong_group_is_reported() -> None:
     assert "and only the group billing reads orders" in search("abandoned", billing=0, abandoned=99)[1]
     with pytest.raises(ChaosError, match="the group invoicing does not exist, and only the group billing reads"):
         search("invoicing", billing=0)
+
+
+@pytest.mark.parametrize(
+    ("rule", "outcomes", "expected"),
+    [
+        ("", ["missed", "landed"], "pass"),
+        ("", ["missed", "too fast"], "inconclusive"),
+        ("", ["too fast"], "pass"),
+        (", once = true", ["missed"], "pass"),
+    ],
+)
+def test_a_pass_needs_a_kill_after_a_commit_if_the_service_had_a_backlog(
+    rule: str, outcomes: list[Any], expected: str
+) -> None:
+    text = f'faults = [{{ kinds = ["kill"], roles = ["app"]{rule} }}]\n'
+    scenario = parse_scenario(f'{text}[app]\ncommand = "a"\nresults = {{ command = "b" }}\nvalue = "$id"')
+    events = history(result(2, 5), *(KillAimed(3, outcome, "Slow it down.") for outcome in outcomes))
+    verdict = judge_history(
+        History(replace(event, scenario=scenario) if isinstance(event, RunStarted) else event for event in events)
+    )
+    assert verdict.result == expected
+    assert verdict.explanation.endswith("Slow it down.") == (expected == "inconclusive")
+    assert ("after a commit was not tested" in verdict.explanation) == (outcomes == ["too fast"])
+    assert max(fault.repeats for fault in plan_faults(scenario, 1)) == (0 if rule else 3)

@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.chaos.checkers.anomaly import CHECKS
 from ottla.chaos.checkers.verdict import judge_history
@@ -157,6 +158,16 @@ def test_a_history_that_proves_nothing_is_inconclusive(reason: str) -> None:
     verdict = judge_history(History(INCONCLUSIVE[reason]))
     assert verdict.result == "inconclusive"
     assert reason in verdict.explanation
+
+
+@pytest.mark.parametrize(("fault_at", "result"), [(15, "inconclusive"), (11, "inconclusive"), (4, "fail")])
+@pytest.mark.parametrize("limit", [{"downtime_seconds": 2}, {"recovery_seconds": 2}, {"availability": 0.8}], ids=str)
+def test_a_wait_before_the_first_fault_proves_nothing(limit: Any, fault_at: float, result: str) -> None:
+    run, *events = slow_ack(**limit)
+    assert isinstance(run, RunStarted)
+    verdict = judge_history(History([replace(run, planned_faults=1), *events, kill(fault_at, fault_at + 0.1)]))
+    assert verdict.result == result
+    assert ("before any fault was injected" in verdict.explanation) == (result == "inconclusive")
 
 
 def test_an_overloaded_host_does_not_excuse_a_lost_record() -> None:

@@ -134,10 +134,10 @@ def page_of(*events: HistoryEvent) -> str:
     return ReportPage(made, judge_history(made)).render_html()
 
 
-def test_the_times_of_a_failover_leave_out_the_command_of_its_fault() -> None:
+def test_the_times_of_a_failover_include_the_command_of_its_fault() -> None:
     page = page_of(replace(fault("kill", 1, 4, 9), command_s=2), ControllerObserved(5, 2, 2), layout(6.5, 2, 2, 3))
-    assert "<td>new controller: node 1 → 2</td><td>earlier</td>" in page
-    assert "<td>new leader of partition 0: node 1 → 2</td><td>0.50\N{NO-BREAK SPACE}s</td>" in page
+    assert "<td>new controller: node 1 → 2</td><td>1.00\N{NO-BREAK SPACE}s</td>" in page
+    assert "<td>new leader of partition 0: node 1 → 2</td><td>2.50\N{NO-BREAK SPACE}s</td>" in page
 
 
 def test_the_page_shows_the_settings_and_the_group_of_a_client() -> None:

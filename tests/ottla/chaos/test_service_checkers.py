@@ -213,7 +213,18 @@ def test_the_documented_scenarios_are_valid() -> None:
 def test_the_verdict_says_if_a_mistake_needs_no_fault() -> None:
     repeats = result(1, 1.5, 2), result(2, 5), result(2, 6, 2), sent(3), result(3, 5), result(3, 6, 2)
     explanation = judge_history(History(history(*repeats, promise="exactly-once"))).explanation
-    assert explanation.endswith("1 of them was sent from 1.0 s onwards, unrelated to any fault.")
+    assert explanation.endswith("1 of them was sent from 1.0 s onwards; the test does not know the cause.")
+
+
+@pytest.mark.parametrize(("neighbours_at", "is_blamed"), [((21.9, 30), True), ((15.1, 17.1), False)])
+def test_a_loss_is_blamed_on_the_fault_at_the_time_when_the_record_was_due(
+    neighbours_at: tuple[float, float], is_blamed: bool
+) -> None:
+    """Record 6 is sent 16 s before the kill, and waits in a backlog. Or the service drops it well before the kill."""
+    kill = FaultInjected(24, 22, "kill", "app", (), "in flight", instances=("billing-1",))
+    before, after = result(5, neighbours_at[0]), result(7, neighbours_at[1])
+    verdict = judge_history(History(history(result(2, 5), sent(5), sent(6), sent(7), before, after, kill, committed=8)))
+    assert [(anomaly.ids, anomaly.fault) for anomaly in verdict.anomalies] == [(("6",), kill if is_blamed else None)]
 
 
 def test_a_single_record_is_in_the_singular() -> None:

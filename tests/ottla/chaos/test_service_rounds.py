@@ -167,9 +167,13 @@ def test_the_outage_needs_its_hooks() -> None:
         check_supported(parse_scenario(RESTART + APP + OUTAGE), hooks("stop", "start"))
 
 
-@pytest.mark.parametrize("fails_sends", [True, False])
-def test_a_topic_is_not_blamed_for_sends_that_the_test_has_made_fail(fails_sends: bool) -> None:
-    kill = FaultInjected(28, 20, "kill", "all", (1,), "the node stopped responding", fails_sends=fails_sends)
-    events = history(TopicDescribed(0, "orders", 1, {}), result(2, 5), sent(19), kill, committed=20)
+@pytest.mark.parametrize(
+    ("kind", "fails_sends", "is_blamed"), [("kill", True, False), ("kill", False, False), ("lose-data", False, True)]
+)
+def test_one_replica_is_blamed_for_a_loss_only_if_its_disk_was_damaged(
+    kind: str, fails_sends: bool, is_blamed: bool
+) -> None:
+    fault = FaultInjected(28, 20, kind, "all", (1,), "the node stopped responding", fails_sends=fails_sends)
+    events = history(TopicDescribed(0, "orders", 1, {}), result(2, 5), sent(19), fault, committed=20)
     verdict = judge_history(History(events))
-    assert (verdict.result, bool(verdict.weak_settings)) == ("fail", not fails_sends)
+    assert (verdict.result, bool(verdict.weak_settings)) == ("fail", is_blamed)

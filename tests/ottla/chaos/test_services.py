@@ -208,6 +208,36 @@ def test_a_kill_whose_moment_does_not_come_follows_a_burst_with_a_warning() -> N
     assert "could not be timed to come before a commit" in " ".join(verdict.warnings)
 
 
+class SlowToDie(Billing):
+    """Its first kills take effect only when it has finished its backlog."""
+
+    def __init__(self, late_kills: int, work_s: float = 0.05) -> None:
+        super().__init__("", work_s)
+        self._late_kills = late_kills
+
+    async def perform(self, action: Action, instance: str) -> None:
+        if action == "kill" and self._late_kills:
+            self._late_kills -= 1
+            await asyncio.sleep(12)
+        await super().perform(action, instance)
+
+
+@pytest.mark.parametrize(
+    ("late_kills", "work_s", "attempts", "result", "words"),
+    [
+        (1, 0.05, 2, "pass", "faults.\n"),
+        pytest.param(4, 0.05, 4, "inconclusive", "In 4 attempts, no kill came just after a commit", marks=NIGHTLY),
+        pytest.param(4, 0, 4, "pass", "A crash just after a commit was not tested", marks=NIGHTLY),
+    ],
+)
+def test_a_kill_that_misses_the_moment_after_a_commit_is_repeated(
+    late_kills: int, work_s: float, attempts: int, result: str, words: str
+) -> None:
+    verdict = verdict_on(SlowToDie(late_kills, work_s), RECORDS + TO_TOPIC + 'group = "billing"\nkeys = 1')
+    assert (verdict.result, words in f"{verdict.explanation}\n") == (result, True), verdict.explanation
+    assert [fault.moment for fault in verdict.faults].count("after a commit") == attempts
+
+
 def test_a_group_that_does_not_exist_ends_the_test_before_any_fault() -> None:
     verdict = verdict_on(Billing(), RECORDS + TO_TOPIC + 'group = "invoicing"')
     assert (verdict.result, verdict.faults) == ("inconclusive", [])

@@ -16,14 +16,14 @@ const COLUMNS = [
   { key: "back_ms", label: "Node", optional: true, cell: (row) => (row.back_ms ? `back after ${duration(row.back_ms - row.began_ms)}` : html`<${Badge} tone="warning">Not back<//>`) },
   { key: "moved", label: "Partitions", numeric: true, optional: true, format: number },
   { key: "gap_ms", label: "Ack gap", numeric: true, optional: true, format: duration },
-  { key: "duration_ms", label: "Duration", numeric: true, format: duration },
+  { key: "duration_ms", label: "Duration, at most", numeric: true, format: duration },
 ];
 
 function Selected({ failover }) {
   const { began_ms, elected_ms, moved, leaderless, gap_ms, errors } = failover;
   const refused = Object.values(errors).reduce((sum, count) => sum + count, 0);
   return html`<${Stats}>
-      <${Stat} label="Duration" value=${duration(failover.duration_ms)} note="until the last step below" />
+      <${Stat} label="Duration, at most" value=${duration(failover.duration_ms)} note="includes waiting for the next record" />
       <${Stat} label="New leaders after" value=${duration(elected_ms && elected_ms - began_ms)} note="partitions moved: ${number(moved)}" />
       <${Stat} label="Longest ack gap" value=${duration(gap_ms)} note="of partitions that were receiving records" />
       <${Stat} label="Refused batches" value=${number(refused)} note="producers retry them" />
