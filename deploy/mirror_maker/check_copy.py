@@ -57,13 +57,22 @@ class Record(NamedTuple):
     """A hash of the key, the value, the headers and the timestamp."""
 
 
+class Translation(NamedTuple):
+    """Offsets in the copy for a group's offset in the original. Between them are only records that Kafka lacks."""
+
+    after_read: int
+    """After the copy of the last record that the group has read, or the copy's start if the original has none."""
+    next_unread: int | None
+    """The copy of the next record that the group would read. None if it has read all."""
+
+
 class Comparison(NamedTuple):
     """How the copy of a partition differs from the original."""
 
     problem: str
     extra_records: int
-    safe_offsets: Mapping[int, int]
-    """For offsets in the original: an offset in the copy from which a group skips no record."""
+    translations: Mapping[int, Translation]
+    """For the offsets of groups in the original."""
 
 
 def compare_in_order(
@@ -72,8 +81,7 @@ def compare_in_order(
     """Check that the copy has every original record, in the same order. It may have more."""
     unread_copies = iter(copies)
     untranslated = sorted(offsets, reverse=True)
-    safe_offsets = dict.fromkeys(offsets, copy_offsets.stop)
-    extra_records = 0
+    translations, after_read, extra_records = {}, copy_offsets.start, 0
     for original in originals:
         for copy in unread_copies:
             if copy.digest == original.digest:
@@ -82,8 +90,10 @@ def compare_in_order(
         else:
             return Comparison(f"the record at offset {original.offset} is missing or differs", 0, {})
         while untranslated and untranslated[-1] <= original.offset:
-            safe_offsets[untranslated.pop()] = copy.offset
-    return Comparison("", extra_records + sum(1 for _ in unread_copies), safe_offsets)
+            translations[untranslated.pop()] = Translation(after_read, copy.offset)
+        after_read = copy.offset + 1
+    translations |= dict.fromkeys(untranslated, Translation(after_read, None))
+    return Comparison("", extra_records + sum(1 for _ in unread_copies), translations)
 
 
 def compare_by_key(
@@ -107,11 +117,11 @@ def compare_by_key(
         return Comparison(f"only the new cluster has the key {extra_keys[0]!r}", 0, {})
     # A group continues after the last record that it has read. It then also gets values that are overwritten later.
     pairs = [(record.offset, last_copies[key].offset) for key, record in last_originals.items() if key in last_copies]
-    safe_offsets = {
+    after_read = {
         offset: max((copy + 1 for original, copy in pairs if original < offset), default=copy_offsets.start)
         for offset in offsets
     }
-    return Comparison("", len(extra_keys), safe_offsets)
+    return Comparison("", len(extra_keys), {offset: Translation(copy, copy) for offset, copy in after_read.items()})
 
 
 class Cluster:
@@ -204,6 +214,10 @@ class Cluster:
                     offsets[Partition(entry.topic, entry.partition)][group.group_id] = entry.offset
         return offsets
 
+    def has_members(self, group: str) -> bool:
+        (description,) = self._admin.describe_consumer_groups([group]).values()
+        return bool(description.result(TIMEOUT_S).members)
+
     def commit(self, group: str, partition: Partition, offset: int) -> None:
         request = ConsumerGroupTopicPartitions(group, [TopicPartition(*partition, offset)])
         (result,) = self._admin.alter_consumer_group_offsets([request]).values()
@@ -254,7 +268,7 @@ def lag_problems(old: Cluster, new: Cluster, partitions: Iterable[Partition]) ->
 def copy_problems(
     old: Cluster, new: Cluster, partitions: Iterable[Partition], *, correct_groups: bool
 ) -> Iterator[str]:
-    """Find missing records, and groups that would skip records in the new cluster."""
+    """Find missing records, and groups that would skip or repeat records in the new cluster."""
     old_groups, new_groups = old.group_offsets(), new.group_offsets()
     for partition in partitions:
         copy_offsets = new.stable_offsets(partition)
@@ -270,14 +284,24 @@ def copy_problems(
         if comparison.extra_records:
             print(f"{partition}: extra records in the new cluster: {comparison.extra_records}")
         for group, old_offset in sorted(old_groups[partition].items()):
-            offset, safe_offset = new_groups[partition].get(group), comparison.safe_offsets[old_offset]
-            if offset is not None and offset <= safe_offset:
-                continue
-            if correct_groups:
-                new.commit(group, partition, safe_offset)
-                print(f"{partition}: the offset of group {group} is now {safe_offset}")
-            else:
-                yield f"{partition}: group {group} could skip records: add --correct-groups"
+            offset, (after_read, next_unread) = new_groups[partition].get(group), comparison.translations[old_offset]
+            if offset is None or offset > (copy_offsets.stop if next_unread is None else next_unread):
+                if correct_groups:
+                    # Never the copy's end, because producers may have written to the new cluster already.
+                    _correct(new, group, partition, after_read if next_unread is None else next_unread)
+                else:
+                    yield f"{partition}: group {group} could skip records: add --correct-groups"
+            elif (repeated := after_read - max(offset, copy_offsets.start)) > 0:
+                if correct_groups and not (old.has_members(group) or new.has_members(group)):
+                    _correct(new, group, partition, after_read)
+                else:
+                    advice = "stop its members in both clusters" if correct_groups else "add --correct-groups"
+                    print(f"{partition}: group {group} would repeat up to {repeated} records: {advice}")
+
+
+def _correct(new: Cluster, group: str, partition: Partition, offset: int) -> None:
+    new.commit(group, partition, offset)
+    print(f"{partition}: the offset of group {group} is now {offset}")
 
 
 def problems(old: Cluster, new: Cluster, excluded_topics: re.Pattern[str], args: argparse.Namespace) -> Iterator[str]:
@@ -314,7 +338,9 @@ def main() -> int:
     start = commands.add_parser("start", help="Check that MirrorMaker may start.")
     lag = commands.add_parser("lag", help="Show what MirrorMaker has not copied yet.")
     compare = commands.add_parser("compare", help="Compare all records, and the offsets of all groups.")
-    compare.add_argument("--correct-groups", action="store_true", help="Set offsets that are missing or too high.")
+    compare.add_argument(
+        "--correct-groups", action="store_true", help="Set offsets that are missing, too high or too low."
+    )
     for command in (start, lag, compare):
         command.add_argument("file", type=Path, help="MirrorMaker's properties.")
     args = parser.parse_args()

@@ -26,7 +26,12 @@ def test_equal_records_each_need_a_copy() -> None:
 def test_a_group_continues_at_the_first_copy_of_its_next_record() -> None:
     """The original has lost x1 to retention, and MirrorMaker has repeated two records."""
     comparison = compare_in_order(log(". a1 b1 . c1 ."), log("x1 a1 b1 a1 b1 c1"), range(7), range(6))
-    assert comparison == ("", 3, {0: 1, 1: 1, 2: 2, 3: 5, 4: 5, 5: 6, 6: 6})
+    translations = {0: (0, 1), 1: (0, 1), 2: (2, 2), 3: (3, 5), 4: (3, 5), 5: (6, None), 6: (6, None)}
+    assert comparison == ("", 3, translations)
+
+
+def test_a_group_that_has_read_everything_stays_before_the_records_of_new_producers() -> None:
+    assert compare_in_order(log("a1 b1"), log("a1 b1 n1 n2"), [2], range(4)).translations == {2: (2, None)}
 
 
 @pytest.mark.parametrize("copy", ["a1 b1 a2 b", "a2 b", "a2", "c1 c a2"])
@@ -49,4 +54,4 @@ def test_a_key_whose_tombstone_was_never_copied_is_found() -> None:
 
 def test_a_group_also_gets_the_values_that_are_overwritten_later() -> None:
     comparison = compare_by_key(log(". a1 b1 b2"), log("a1 b1 b2"), range(5), range(3), expires=False)
-    assert comparison.safe_offsets == {0: 0, 1: 0, 2: 1, 3: 1, 4: 3}
+    assert comparison.translations == {0: (0, 0), 1: (0, 0), 2: (1, 1), 3: (1, 1), 4: (3, 3)}
