@@ -1,7 +1,8 @@
 """`make mutants`: inserts one bug at a time into a copy of the tree and runs the tests that must detect it.
 
 First all these tests run without a bug, because a test that always fails proves nothing. With `--simulate`,
-the mutants in seeds.json must fail in `ottla simulate` instead; `--search` adds more of them.
+the mutants in seeds.json must fail in `ottla simulate` instead; `--search` adds more of them, and `--share` checks that
+the simulator still finds most of them.
 """
 
 import argparse
@@ -37,6 +38,8 @@ RUN_S = 240
 GROUP_SIZE = 8
 SEEDS_MAX = 40
 """Seeds to try per mutant. A code change alters what a seed does, so the following seeds are tried, too."""
+SHARES, SHARE_SEEDS, SHARE_SCORE_MIN = 3, 5, 0.7
+"""`--share` tries every third mutant with five seeds. A few are missed by chance, so it asks only for a score."""
 # An empty PYTHONDONTWRITEBYTECODE lets Python cache byte code. Without the cache, each run takes twice as long.
 SETTINGS = {
     "OTTLA_TEST_LIMIT_S": str(LIMIT_S),
@@ -74,6 +77,8 @@ def main() -> int:
         mutants = [each for each in mutants if each.name not in known_seeds()]
     elif options.simulate:
         mutants = [mutant for mutant in mutants if mutant.name in known_seeds()]
+    if options.share is not None:
+        mutants = mutants[options.share % SHARES :: SHARES]
     if not mutants:
         console.print(f"no mutant's name, file or source matches {options.only!r}")
         return 2
@@ -89,7 +94,7 @@ def main() -> int:
             shutil.copytree(trees[0], other, symlinks=True)
         verdicts = []
         for verdict in _try_all(mutants, trees, options):
-            if verdict.seed is not None:
+            if verdict.seed is not None and options.share is None:
                 record_seed(verdict.mutant.name, verdict.seed)
             verdicts.append(verdict)
             if not verdict.caught:
@@ -97,7 +102,8 @@ def main() -> int:
     console.print(_table(verdicts))
     survived = [each for each in verdicts if not each.caught]
     console.print(f"{len(verdicts) - len(survived)} of {len(verdicts)} mutants were caught")
-    return 1 if survived else 0
+    score_min = 1.0 if options.share is None else SHARE_SCORE_MIN
+    return int(len(verdicts) - len(survived) < score_min * len(verdicts))
 
 
 def _search(mutants: Sequence[Mutant], tree: Path, options: argparse.Namespace, console: Console) -> int:
@@ -153,11 +159,15 @@ def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make mutants", description=__doc__)
     parser.add_argument("--only", default="", help="a regular expression for a name, file or source")
     parser.add_argument("--simulate", action="store_true", help="instead of the tests, run the recorded seeds")
+    parser.add_argument("--share", type=int, metavar="NUMBER", help="simulate one third of them, and record nothing")
     parser.add_argument("--search", metavar="SCENARIO", help="instead of the tests, simulate mutants without a seed")
     parser.add_argument("--first", type=int, default=0, help="the first seed of a search")
     parser.add_argument("--seeds", type=int, default=SEEDS_MAX, help="seeds to try for each mutant")
     parser.add_argument("--jobs", type=int, default=2, help="number of mutants to test in parallel")
-    return parser.parse_args()
+    options = parser.parse_args()
+    if options.share is not None:
+        options.simulate, options.seeds = True, SHARE_SEEDS
+    return options
 
 
 def _try_all(mutants: Sequence[Mutant], trees: Sequence[Path], options: argparse.Namespace) -> Iterator[Verdict]:

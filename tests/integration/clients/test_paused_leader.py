@@ -1,7 +1,6 @@
-"""Readers also leave an unresponsive leader (docs/guides/operations/failures.md promises a few seconds)."""
+"""A reader leaves a leader that stays paused, and gets the records of the next one. Its speed is not tested."""
 
 import asyncio
-import time
 
 import pytest
 
@@ -17,7 +16,7 @@ LIMIT_S = 60.0
 def test_a_reader_goes_on_with_the_next_leader(own_cluster: LocalCluster) -> None:
     """The reader's connection is idle, so only pings detect the pause. It used to hang until the pause ended."""
 
-    async def scenario() -> float:
+    async def scenario() -> None:
         bootstrap = own_cluster.bootstrap
         async with Admin(bootstrap) as admin, Producer(bootstrap) as producer, Consumer(bootstrap) as consumer:
             await admin.create_topic("t", partitions=1, replication_factor=3)
@@ -27,12 +26,9 @@ def test_a_reader_goes_on_with_the_next_leader(own_cluster: LocalCluster) -> Non
             assert [each.value for each in await consumer.poll(LIMIT_S)] == [b"before"]
             paused = await leader(admin, "t")
             own_cluster.pause(paused)
-            began_s = time.monotonic()
             await (await producer.send("t", b"meanwhile", partition=0))
             found = await consumer.poll(LIMIT_S)
-            took_s = time.monotonic() - began_s
             own_cluster.resume(paused)
             assert [each.value for each in found] == [b"meanwhile"]
-            return took_s
 
-    print(f"read {asyncio.run(scenario()):.1f} s after the pause began")
+    asyncio.run(scenario())

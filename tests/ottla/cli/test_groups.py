@@ -158,4 +158,4 @@ def test_a_group_of_both_protocols_is_described(cluster: LocalCluster, ottla: Ot
 def test_wrong_usage_is_told(ottla: Ottla, line: str, says: str) -> None:
     done = ottla(line)
     assert done.code == 2
-    assert says.split(maxsplit=1)[0] in done.err
+    assert says in done.err
