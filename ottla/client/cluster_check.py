@@ -3,7 +3,7 @@
 import asyncio
 import time
 import uuid
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Sequence
 from typing import NamedTuple
 
 from ottla.client.admin import Admin
@@ -25,6 +25,12 @@ DELIVERY_S = 5.0
 PAUSE_S = 0.3
 MAX_NAMES_SHOWN = 3
 DAMAGE_MAX = 10
+NO_CONTROLLER = (
+    "there is no controller, so all reads and writes fail (too few voters are up: start those that `ottla quorum "
+    "describe` lists)"
+)
+TOO_FEW_IN_SYNC = "fewer replicas are in sync than min.insync.replicas: start the missing nodes"
+FULL_DISKS = "disks are full: enlarge them, or delete records"
 
 
 class Finding(NamedTuple):
@@ -146,11 +152,11 @@ def _internal_last(topic: str) -> tuple[bool, str]:
 def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> list[str]:
     """Return the problems of the cluster, the most serious first."""
     problems = []
-    if cluster.controller_id < 0:
-        problems.append("there is no controller: too few voters are up")
     full = [broker.node_id for broker in cluster.brokers if broker.disk_full]
-    if unwritable := list(_unwritable(topics, full)):
-        problems.append(f"writes with acks=all fail in {_name_list(unwritable)}")
+    if cluster.controller_id < 0:
+        problems.append(NO_CONTROLLER)
+    else:
+        problems += _rejected_writes(topics, full)
     gone = [broker.node_id for broker in cluster.brokers if broker.fenced]
     if gone:
         problems.append(f"{named_nodes(gone, 'is', 'are')} unavailable")
@@ -174,13 +180,16 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     return problems
 
 
-def _unwritable(topics: Sequence[pb.Topic], full_disks: Container[int]) -> Iterator[str]:
-    """Yield the partitions that have a leader, but reject writes."""
+def _rejected_writes(topics: Sequence[pb.Topic], full_disks: Container[int]) -> list[str]:
+    """Name the partitions that have a leader, but reject writes."""
+    by_cause: dict[str, list[str]] = {}
     for topic in sorted(topics, key=lambda topic: _internal_last(topic.name)):
         for partition in topic.partitions:
             min_isr = min(topic.min_insync_replicas, len(partition.replicas))
             if partition.leader_id >= 0 and not is_writable(partition.leader_id, partition.isr, min_isr, full_disks):
-                yield f"{topic.name}-{partition.partition}"
+                cause = TOO_FEW_IN_SYNC if len(partition.isr) < min_isr else FULL_DISKS
+                by_cause.setdefault(cause, []).append(f"{topic.name}-{partition.partition}")
+    return [f"writes with acks=all fail in {_name_list(names)} ({cause})" for cause, names in by_cause.items()]
 
 
 def _clock_problems(brokers: Sequence[pb.Broker]) -> list[str]:

@@ -105,11 +105,10 @@ def most_serious_first(problems: Sequence[Problem]) -> list[Problem]:
 def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
     """Yield the problems of the quorum, the brokers, the partitions and the backup."""
     if facts.no_lease:
-        advice = (
-            "It is not serving clients, and its view may be stale. Start the stopped voters; `ottla quorum describe` "
-            "lists them."
+        advice = "Its view may be stale. Start the stopped voters; `ottla quorum describe` lists them."
+        yield Problem(
+            "critical", "This node cannot reach a controller and rejects all reads and writes.", advice, "/quorum"
         )
-        yield Problem("critical", "This node cannot reach a controller.", advice, "/quorum")
     for node_id in facts.fenced:
         advice = (
             "Start it, or check its log to see why it is fenced; `ottla cluster check --wait 30s` waits for it. If "
@@ -148,7 +147,7 @@ def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
         yield _of_partitions("critical", faults.offline, ("has no leader", "have no leader"), advice)
     if faults.under_min_isr:
         advice = "Writes with acks=all fail. Start the missing nodes; `ottla cluster describe` shows them."
-        verbs = ("has too few in-sync replicas", "have too few in-sync replicas")
+        verbs = ("has too few in-sync replicas for writes", "have too few in-sync replicas for writes")
         yield _of_partitions("critical", faults.under_min_isr, verbs, advice)
     if faults.full_disks:
         advice = "Writes with acks=all fail. Enlarge the volumes, or delete records."

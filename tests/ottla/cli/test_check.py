@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from ottla.client import cluster_check
-from ottla.client.cluster_check import Finding, missing
+from ottla.client.cluster_check import NO_CONTROLLER, TOO_FEW_IN_SYNC, Finding, missing
 from ottla.lab.loop import simulate
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2 as pb
@@ -55,8 +55,7 @@ def test_all_problems_are_listed_by_severity() -> None:
     whole = pb.DescribeClusterResponse(controller_id=1, brokers=[pb.Broker(node_id=1)])
     assert missing(whole, []) == []
     assert missing(pb.DescribeClusterResponse(controller_id=-1, brokers=brokers), [topic]) == [
-        "there is no controller: too few voters are up",
-        "writes with acks=all fail in t-0",
+        NO_CONTROLLER,
         "node 2 is unavailable",
         "the disk is full on node 2",
         "the clock differs from the others' on node 1",
@@ -69,6 +68,7 @@ def test_all_problems_are_listed_by_severity() -> None:
         "there is no leader for t-4 (every replica may lack records: it needs `ottla topics elect --unclean`)",
         "a replica is out of sync in t-0, t-1, t-3 and 1 more",
     ]
+    assert missing(whole, [topic])[0] == f"writes with acks=all fail in t-0 ({TOO_FEW_IN_SYNC})"
     restarted = pb.Topic(name="t", partitions=[pb.Partition(leader_id=-1, replicas=[1, 2], elr=[1, 2])])
     assert (
         "there is no leader for t-0 (node 1 has restarted: waiting up to eligible.leader.wait.ms for node 2, "
