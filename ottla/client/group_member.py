@@ -16,7 +16,8 @@ ATTEMPT_S = 6.0
 """The coordinator answers a heartbeat that changes the group only after it has replicated the change."""
 MAX_WAIT_S = 1.0
 """How long a heartbeat is retried. After that a new one is built from the current state."""
-LEAVE_MAX_WAIT_S = 2.0
+LEAVE_MAX_WAIT_S = 5.0
+"""Enough for the failover of a coordinator that hangs. Otherwise the partitions would wait for the session timeout."""
 RETRY_PAUSE_S = 0.1
 MIN_HEARTBEAT_INTERVAL_S = 0.005
 """The minimum time between two heartbeats."""

@@ -5,6 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
+from ottla.client.admin import Admin
 from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
 from ottla.client.fetching.partition_reader import IDLE_CHECK_S, IDLE_S, SILENCE_S
@@ -44,6 +45,24 @@ async def test_a_consumer_changes_to_the_successor_of_a_hanging_leader(group_id:
             cluster.pause(leader)
             assert await delivery_s(b"after %d" % turn) < (IDLE_CHECK_S if idle_s else SILENCE_S) + 0.3
             cluster.resume(leader)
+    await cluster.stop()
+
+
+async def test_a_consumer_that_stops_while_its_coordinator_is_away_for_three_seconds_leaves_its_group() -> None:
+    """Otherwise its partitions would wait for its session timeout."""
+    cluster = await small_cluster(1)
+    bootstrap = connect_clients(cluster)
+    async with asyncio.TaskGroup() as tasks:
+        consumer = await Consumer(bootstrap, group_id="billing", enable_auto_commit=False).start()
+        await consumer.subscribe([TOPIC])
+        await consumer.poll(5)
+        await cluster.kill(*cluster.ids)
+        tasks.create_task(consumer.stop(commit=False))
+        await asyncio.sleep(3)
+        cluster.start_all()
+    await cluster.wait_until_serving(cluster.ids)
+    async with Admin(bootstrap) as admin:
+        assert not (await admin.describe_group("billing")).members
     await cluster.stop()
 
 
