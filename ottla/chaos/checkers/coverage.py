@@ -3,12 +3,15 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from ottla.chaos.checkers.downtime import ClientDowntime
 from ottla.chaos.history import History, KillAimed
 from ottla.chaos.scenario import APP_ROLE, AppWorkload
 from ottla.common.wording import counted
 
 RECONNECT_S = 15.0
 """An allowance for the start of the nodes and for a client's backoff, which is up to 10 s in librdkafka."""
+HEARTBEAT_S = 3.0
+"""A session counts from the last heartbeat, which Kafka's clients send this often."""
 
 
 def doubts_about_round(history: History) -> Iterator[str]:
@@ -33,6 +36,20 @@ def doubts_about_kills(history: History) -> Iterator[str]:
         yield (
             f"In {counted(len(attempts), 'attempt')}, no kill came just after a commit, which is when a service loses "
             f"records. {attempt.advice}"
+        )
+
+
+def doubts_about_sends(history: History, downtimes: Sequence[ClientDowntime]) -> Iterator[str]:
+    """Say if the outage has lasted far longer than planned. An expired session hides an ignored send error."""
+    app = history.run.scenario.service
+    if app is None or app.input or app.session_timeout_seconds < app.outage_s + RECONNECT_S:
+        return
+    gaps = (gap for client in downtimes for gap in client.gaps if gap.fault and gap.fault.fails_sends)
+    if (seconds := max((gap.seconds for gap in gaps), default=0.0)) + HEARTBEAT_S >= app.session_timeout_seconds:
+        yield (
+            f"The cluster was unavailable for {seconds:.0f} s instead of {app.outage_s:g} s, so the service's session "
+            f"({app.session_timeout_seconds:g} s) may have expired, which hides an ignored send error. Use an idle "
+            "host, or a longer session timeout."
         )
 
 

@@ -12,6 +12,7 @@ from ottla.chaos.checkers.consumers import check_consumers
 from ottla.chaos.checkers.coverage import (
     doubts_about_kills,
     doubts_about_round,
+    doubts_about_sends,
     missed_kills,
     warnings_about_kills,
     warnings_about_sends,
@@ -198,6 +199,7 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
     """Return the reasons why the absence of anomalies proves nothing."""
     yield from doubts_about_round(history)
     yield from doubts_about_kills(history)
+    yield from doubts_about_sends(history, downtime)
     yield from _doubts_about_faults(history)
     yield from doubts_about_adaptation(history)
     if history.run.scenario.app is not None and not history.run.scenario.service:

@@ -21,6 +21,7 @@ from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
 from ottla.lab.loop import simulate
 from ottla.lab.nodes import Action
+from tests.ottla.chaos.histories import poll, send
 from tests.ottla.chaos.test_services import Billing
 from tests.support.bad_services import history, result, sent
 
@@ -145,6 +146,21 @@ def test_an_incomplete_round_cannot_pass(roles: list[str], is_lost: bool, expect
     )
     assert verdict.result == expected
     assert (f"did not run kill on {roles[-1]}" in verdict.explanation) == (expected == "inconclusive")
+
+
+@pytest.mark.parametrize(("unavailable_s", "expected"), [(12, "pass"), (28, "inconclusive")])
+def test_an_outage_that_outlasts_the_session_cannot_pass(unavailable_s: float, expected: str) -> None:
+    outage = FaultInjected(18, 10, "kill", "all", (1,), "the node stopped responding", fails_sends=True)
+    events = history(
+        result(2, 5),
+        outage,
+        send(10, "3d", took=unavailable_s),
+        poll(40, "3d", "final"),
+        delivery_timeout_seconds=3,
+        session_timeout_seconds=30,
+    )
+    verdict = judge_history(History(events))
+    assert verdict.result == expected, verdict.explanation
 
 
 def hooks(*actions: str) -> Any:
