@@ -33,6 +33,8 @@ _IMAGE_FILE = "/usr/local/bin/ottla-ready"
 _CONTAINER_FILES = ("/.dockerenv", "/run/.containerenv")
 """Docker and Podman create one of these in each container."""
 _ANONYMOUS_VOLUME = re.compile(r".*/volumes/[0-9a-f]{64}/_data")
+_VOLUME = re.compile(r".*/volumes/[^/]+/_data")
+"""A volume of Docker or Podman. Other runtimes have other paths, so nothing is known about their mounts."""
 _KAFKA_META_FILE = "meta.properties"
 
 
@@ -78,6 +80,15 @@ class NodeFiles:
         """Return those of `KAFKA_VOLUMES` that are mounted in this container of Ottla's image."""
         mounted = dict(self._volumes()) if self.is_image else {}
         return [mount_point for mount_point in KAFKA_VOLUMES if mount_point in mounted]
+
+    def is_named_volume(self, folder: str) -> bool:
+        """Return whether a named volume is certainly mounted at a folder of this container of Ottla's image."""
+        source = dict(self._volumes()).get(folder, "") if self.is_image else ""
+        return bool(_VOLUME.fullmatch(source)) and not _ANONYMOUS_VOLUME.fullmatch(source)
+
+    def mount_points(self) -> list[str]:
+        """Return the files and folders that are mounted in this container."""
+        return [mount_point for mount_point, _ in self._volumes()]
 
     def is_outside_volume(self, log_dir: str, *, anonymous_counts: bool) -> bool:
         """Return whether this is a container, and the next container would not have a folder.
@@ -125,10 +136,11 @@ def choose_data_directory(files: NodeFiles, default: str, log_dirs: GivenSetting
     if log_dirs is None:
         for folder in folders[:-1]:
             refuse_kafka_data(files, folder, *files.subfolders(folder))
-    elif volumes and files.is_outside_volume(folders[0], anonymous_counts=True):
+    elif (volumes or files.is_named_volume(default)) and files.is_outside_volume(folders[0], anonymous_counts=True):
+        volume = volumes[0] if volumes else default
         raise ConfigurationError(
-            f"{log_dirs} is {folders[0]}, so the volume at {volumes[0]} would stay empty, and the records would be "
-            f"deleted with the container. Change that line to `{log_dirs.name}: {KAFKA_VOLUMES[volumes[0]]}`"
+            f"{log_dirs} is {folders[0]}, so the volume at {volume} would stay empty, and the records would be "
+            f"deleted with the container. Change that line to `{log_dirs.name}: {KAFKA_VOLUMES.get(volume, volume)}`"
         )
     return DataDirectory(folders[0])
 

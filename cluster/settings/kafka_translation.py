@@ -37,6 +37,7 @@ _INTERNAL_TOPICS = {
     "offsets.topic.replication.factor": "the offsets of groups",
     "transaction.state.log.replication.factor": "the states of transactions",
 }
+_AUTHORIZER, _ALLOW_EVERYONE = "authorizer.class.name", "allow.everyone.if.no.acl.found"
 _ALLOW_INSECURE = "allow.insecure.listeners"
 
 
@@ -75,15 +76,18 @@ def describes_kafka_node(settings: Mapping[str, GivenSetting]) -> bool:
     return "process.roles" in settings and bool(controller and not is_ignored(controller.key, str(controller.value)))
 
 
-def translate(settings: Mapping[str, GivenSetting], *, has_cluster_id: bool, in_image: bool) -> TranslatedSettings:
-    """Translate the settings of a Kafka node. `has_cluster_id` says whether the variable CLUSTER_ID is set."""
-    return _Translator(settings, in_image=in_image).translate_node(has_cluster_id=has_cluster_id)
+def translate(
+    settings: Mapping[str, GivenSetting], environment: Mapping[str, str], *, in_image: bool
+) -> TranslatedSettings:
+    """Translate the settings of a Kafka node. The `environment` only improves notes and advice."""
+    return _Translator(settings, environment, in_image=in_image).translate_node()
 
 
 class _Translator:
     """Removes Kafka's settings as it reads them, so that none is reported twice, and adds Ottla's."""
 
-    def __init__(self, settings: Mapping[str, GivenSetting], *, in_image: bool) -> None:
+    def __init__(self, settings: Mapping[str, GivenSetting], environment: Mapping[str, str], *, in_image: bool) -> None:
+        self._environment = environment
         self._given = settings
         self._in_image = in_image
         self._settings = {key: setting for key, setting in settings.items() if not key.startswith("zookeeper.")}
@@ -96,7 +100,7 @@ class _Translator:
         self._inter_broker_name = self._take(_INTER_BROKER_NAME).upper() or "PLAINTEXT"
         self._listeners, self._advertised = self._take_addresses()
 
-    def translate_node(self, *, has_cluster_id: bool) -> TranslatedSettings:
+    def translate_node(self) -> TranslatedSettings:
         topics = self._take_topics()
         if self._roles:
             self._translate_roles()
@@ -106,7 +110,7 @@ class _Translator:
         self._refuse_security()
         is_alone = len(voters) == 1 and self._roles != ["broker"]
         self._translate_listeners(voters, is_alone=is_alone)
-        if has_cluster_id:
+        if "CLUSTER_ID" in self._environment:
             self._notes.append("CLUSTER_ID is not used: the cluster chooses its own id")
         if not is_alone:
             self._risks += self._single_replica_risks()
@@ -172,9 +176,7 @@ class _Translator:
                 "same ZooKeeper would be separate clusters (docs/reference/kafka-configuration.md#zookeeper)"
             )
         if quorum := self._take(_VOTERS) + self._take(_BOOTSTRAP):
-            self._problems.append(
-                f"the node has voters, but no roles: add `{self._line('process.roles', 'broker,controller')}`"
-            )
+            self._refuse_voters_without_roles(quorum)
             return quorum
         self._refuse_several_brokers(topics)
         self._controller_names = ["PEER"]
@@ -183,6 +185,28 @@ class _Translator:
         self._put("node.id", [node_id])
         self._put(_VOTERS, [voter])
         return voter
+
+    def _refuse_voters_without_roles(self, quorum: str) -> None:
+        """Name all missing lines. Debezium's image derives them from its variables NODE_ROLE and NODE_ID."""
+        roles = "broker" if self._environment.get("NODE_ROLE") == "broker" else "broker,controller"
+        lines = {"process.roles": roles}
+        node_id = self._value("node.id") or self._value("broker.id")
+        if not node_id:
+            node_id = lines["node.id"] = self._environment.get("NODE_ID") or "1"
+        voters = _items(quorum) or [""]
+        port = next((voter for voter in voters if voter.startswith(f"{node_id}@")), voters[0]).rpartition(":")[2]
+        own = [listener.name for listener in self._listeners if str(listener.port) == port]
+        if not self._controller_names:
+            self._controller_names = own[:1] or ["CONTROLLER"]
+            lines[_CONTROLLER_NAMES] = self._controller_names[0]
+        if not own:
+            self._listeners.append(
+                _Listener(self._controller_names[0], "", int(port) if port.isdecimal() else _PEER_PORT)
+            )
+            if roles != "broker":
+                lines["listeners"] = ",".join(map(str, self._listeners))
+        spelled = (f"  {self._line(key, value)}" for key, value in lines.items())
+        self._problems.append("\n  ".join(["the node has voters, but no roles. Set:", *spelled]))
 
     def _refuse_several_brokers(self, topics: Iterable[NewTopic]) -> None:
         """Each broker of a cluster with ZooKeeper would otherwise become a healthy cluster of its own."""
@@ -247,7 +271,12 @@ class _Translator:
                 self._problems.append(
                     f"the listener {name} uses {protocol}, but TLS and SASL are not translated: {_USE_OWN_SETTINGS}"
                 )
-        for key, setting in self._given.items():
+        if self._value(_AUTHORIZER) and self._value(_ALLOW_EVERYONE).lower() == "true":
+            self._settings.pop(_AUTHORIZER)
+            lines = (f"  {self._line(key, self._value(key))}" for key in (_AUTHORIZER, _ALLOW_EVERYONE))
+            advice = "an authorizer is not translated. Without ACLs, this one allows everything, so remove:"
+            self._problems.append("\n  ".join([advice, *lines]))
+        for key, setting in list(self._settings.items()):
             plain = split_override(key)[1]
             is_security = plain.startswith(("ssl.", "sasl.", "authorizer.")) or ".sasl." in plain
             if is_security and not is_ignored(plain, str(setting.value)) and self._take(key):

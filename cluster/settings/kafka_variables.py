@@ -4,7 +4,7 @@ A new node either does what Kafka's configuration means, or refuses to start. A 
 identity and its settings, and warns.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from ottla.cluster.settings.data_directory import DataDirectory, NodeFiles, choose_data_directory
@@ -84,7 +84,9 @@ def with_kafka_variables(
     default = str(own_dir.value) if own_dir else DEFAULT_LOG_DIR
     directory = DataDirectory(default) if "log.dir" in chosen_keys else choose_data_directory(files, default, kafka_dir)
     warnings = list(directory.warnings)
-    unsupported = list(_unread_configuration(environment, files)) if files.is_image and not has_identity else []
+    read_files = {setting.origin for setting in own}
+    is_unconfigured = files.is_image and not has_identity
+    unsupported = list(_unread_configuration(environment, files, read_files)) if is_unconfigured else []
     if not usable:
         warnings += [_without_effect(variable, keys) for variable in variables]
     elif directory.path == default and files.is_translated(default) is False:
@@ -109,13 +111,19 @@ def _log_dir(settings: Sequence[GivenSetting]) -> GivenSetting | None:
     return setting and setting._replace(value=converted_value(setting))
 
 
-def _unread_configuration(environment: Mapping[str, str], files: NodeFiles) -> Iterator[str]:
+def _unread_configuration(
+    environment: Mapping[str, str], files: NodeFiles, read_files: Container[str]
+) -> Iterator[str]:
     for name, replacement in _SCRIPT_VARIABLES.items():
         replacing = environment.get(replacement.partition(":")[0], "")
         if environment.get(name) and (not replacing or name in replacing):
             yield f"Ottla does not read the variable {name}: replace it with `{replacement}`"
-    for folder in _CONFIG_FOLDERS:
-        for file in filter(files.exists, (f"{folder}/server.properties", f"{folder}/kraft/server.properties")):
+    mounted = files.mount_points()
+    paths = [path for path in mounted if path.endswith("/server.properties")]
+    for folder in (*_CONFIG_FOLDERS, *mounted):
+        paths += [f"{folder}/server.properties", f"{folder}/kraft/server.properties"]
+    for file in dict.fromkeys(paths):
+        if files.exists(file) and file not in read_files:
             yield (
                 f"Ottla does not read {file} by itself: remove that file from the container, or add "
                 f"`command: server --config {file} --set allow.insecure.listeners=true`"

@@ -28,7 +28,7 @@ from ottla.cluster.settings.sources import (
     from_environment,
     from_file,
 )
-from ottla.common.secret import Secret
+from ottla.common.secret import Secret, without_url_logins
 from ottla.common.setting_names import intended_key
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
@@ -472,6 +472,13 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
     log_format: Annotated[
         str, Meta(pattern="^(text|json)$", description="The format of log lines: readable text, or JSON for programs.")
     ] = "text"
+    log_kafka_startup_line: Annotated[
+        bool,
+        Meta(
+            description="When the node serves clients, also log the phrases of Kafka's log that Testcontainers waits "
+            "for. The image's stand-ins for Kafka's start scripts set this."
+        ),
+    ] = False
 
     # Not settings themselves (NOT_KEYS).
 
@@ -492,6 +499,13 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
     def alone(self) -> bool:
         """Whether the node is standalone: its settings name no other nodes."""
         return not self.controller_quorum_voters
+
+    def public_settings(self) -> dict[str, str]:
+        """Return the start-up settings as text by key, without secrets and without the logins in URLs."""
+        values = {key: getattr(self, field.name) for key, field in _FIELDS.items()}
+        return {
+            key: without_url_logins(as_text(value)) for key, value in values.items() if not isinstance(value, Secret)
+        }
 
     def for_listener(self, name: str, without: tuple[str, ...] = ()) -> "NodeConfig":
         """Return a listener's settings: these, except keys with a prefix in `without`, and with its overrides."""
@@ -551,9 +565,7 @@ def load(
     settings = {setting.key: setting for setting in combined.settings}
     translation, problems, unsupported = None, list[str](), list[str]()
     if combined.uses_kafka_variables or describes_kafka_node(settings):
-        settings, translation, problems, unsupported = translate(
-            settings, has_cluster_id="CLUSTER_ID" in environment, in_image=files.is_image
-        )
+        settings, translation, problems, unsupported = translate(settings, environment, in_image=files.is_image)
     settings, warnings = resolve_spellings(settings)
     if unsupported := unsupported + combined.unsupported:
         is_new = files.is_translated(combined.log_dir) is None
@@ -607,7 +619,7 @@ def _parse(key: str, setting: GivenSetting) -> Any:
     value = converted_value(setting)
     if key in BROKER_KEYS:
         try:
-            return as_text(BROKER_KEYS[key].parse(str(value)))
+            return BROKER_KEYS[key].normalised(str(value))
         except InvalidConfigError as error:
             raise ConfigurationError(f"{error} (from {setting})") from None
     field = _FIELDS[split_override(key)[1]]

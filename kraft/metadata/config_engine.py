@@ -62,6 +62,10 @@ class Definition(Struct, frozen=True):
         except msgspec.ValidationError as error:
             raise InvalidConfigError(f"{self.key}={text!r}: must be {self.allowed}") from error
 
+    def normalised(self, text: str) -> str:
+        """Return a value as it is described: like `parse`, but as text and not lowered. Raises InvalidConfigError."""
+        return as_text(self._java_number(text.strip()) if self.lowering(text) else self.parse(text))
+
     def lowering(self, text: str) -> str | None:
         """Return a sentence for the log if `parse` lowers this value to the maximum."""
         if not self.is_capped or self.maximum is None:

@@ -20,6 +20,8 @@ from ottla.kraft.metadata.group_config import GROUP_KEYS, SHARE_GROUP_KEYS, chec
 from ottla.kraft.metadata.kafka_settings import is_ignored, is_ignored_for_topics
 from ottla.kraft.metadata.records import (
     CLUSTER,
+    GIVEN_SIZES_LEVEL,
+    LATEST_METADATA_LEVEL,
     OBJECT_STORAGE_LEVEL,
     SHARE_GROUPS_LEVEL,
     Config,
@@ -34,17 +36,22 @@ from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, Controller
 _ELECTION_KEYS = frozenset([*SAFETY_KEYS, *(TOPIC_SYNONYMS[key] for key in SAFETY_KEYS)])
 
 
-def normalised(resource: ConfigResource, values: Mapping[str, str]) -> dict[str, str]:
-    """Return the values of a topic or broker as they are stored.
+def normalised(
+    resource: ConfigResource, values: Mapping[str, str], level: int = LATEST_METADATA_LEVEL
+) -> dict[str, str]:
+    """Return the values of a topic or broker as they are stored at a metadata level.
 
-    Ignored settings of Kafka are left out, and a size above the maximum becomes the maximum, so that earlier releases
-    can read the result. Raises InvalidConfigError naming the key, the value and what is allowed.
+    Ignored settings of Kafka are left out. Below GIVEN_SIZES_LEVEL, a size above the maximum becomes the maximum, so
+    that earlier releases can read it. Raises InvalidConfigError naming the key, the value and what is allowed.
     """
-    return {
-        key: as_text(check(resource, key, value).parse(value))
-        for key, value in values.items()
-        if not _is_ignored(resource, key, value)
-    }
+    stored = {}
+    for key, value in values.items():
+        if not _is_ignored(resource, key, value):
+            definition = check(resource, key, value)
+            stored[key] = (
+                definition.normalised(value) if level >= GIVEN_SIZES_LEVEL else as_text(definition.parse(value))
+            )
+    return stored
 
 
 def _is_ignored(resource: ConfigResource, key: str, value: str) -> bool:
@@ -122,7 +129,7 @@ def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[
         for key in change.unset:
             if not _is_ignored(resource, key, ""):
                 check(resource, key, None)
-        parsed = normalised(resource, change.set)
+        parsed = normalised(resource, change.set, draft.delta.metadata_level)
         after = {key: value for key, value in old.items() if key not in change.unset} | parsed
         config_layers = draft.config_layers()
         if resource.type == ResourceType.TOPIC:

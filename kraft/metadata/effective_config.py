@@ -166,7 +166,8 @@ def broker_resource(node_id: int) -> ConfigResource:
 
 def topic_config(layers: ConfigLayers) -> TopicConfig:
     """Return a topic's effective configuration, typed."""
-    return msgspec.convert({key: layers.topic_value(key)[0] for key in TOPIC_KEYS}, TopicConfig, strict=False)
+    texts = {key: layers.topic_value(key)[0] for key in TOPIC_KEYS}
+    return msgspec.convert(texts | {SIZE_KEY: topic_value(layers, SIZE_KEY)}, TopicConfig, strict=False)
 
 
 def broker_config(layers: ConfigLayers) -> BrokerConfig:

@@ -37,7 +37,9 @@ RETRY_LOG_DELETION_LEVEL = 4
 """All leaders refuse appends to a closed or recreated retry log, so retry logs can be deleted with their groups."""
 ROUTES_LEVEL = 5
 """All nodes can relay Raft messages and control requests, also along a route of several nodes."""
-LATEST_METADATA_LEVEL = 5
+GIVEN_SIZES_LEVEL = 6
+"""All nodes cap a stored max.message.bytes or message.max.bytes, so a larger value is stored as it was given."""
+LATEST_METADATA_LEVEL = 6
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)

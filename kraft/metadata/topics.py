@@ -58,7 +58,7 @@ def create_topics(draft: Draft, request: CreateTopics, voters: Collection[int]) 
 def _create(draft: Draft, new: NewTopic, voters: Collection[int]) -> CreatedTopic:
     """Validate everything, then emit the records: a refused topic leaves no record behind."""
     resource = topic_resource(new.name)
-    configs: Mapping[str, str] = normalised(resource, new.configs)
+    configs: Mapping[str, str] = normalised(resource, new.configs, draft.delta.metadata_level)
     check_together(structs.replace(draft.config_layers(), topic=configs))
     replicas = _replicas(draft, new, voters)
     topic_id = draft.new_uuid()

@@ -1,7 +1,15 @@
 """Settings that must not appear in logs, errors or descriptions."""
 
+import re
+
 HIDDEN = "[hidden]"
 """The text that replaces a secret in dumps and messages."""
+_URL_LOGIN = re.compile(r"://[^/\s]*@")
+
+
+def without_url_logins(text: str) -> str:
+    """Hide the user and password of each URL in a text."""
+    return _URL_LOGIN.sub(f"://{HIDDEN}@", text)
 
 
 class Secret:

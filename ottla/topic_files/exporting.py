@@ -92,8 +92,10 @@ def _topic_values(name: str, topic: DescribedTopic) -> tuple[dict[str, str], lis
                 notes.append(f"CHANGE THIS SETTING, because Ottla would refuse it: {reason}.")
             else:
                 notes.append(f"{key}={value} is left out, because Ottla would refuse it: {reason}.")
-        if key == SIZE_KEY and values[key] != value.strip():
-            notes.append(f"{key}={value} is above Ottla's limit: longer batches than {values[key]} are refused.")
+        if key == SIZE_KEY and TOPIC_KEYS[key].lowering(value):
+            notes.append(
+                f"{key}={value} is above Ottla's limit: longer batches than {TOPIC_KEYS[key].maximum} are refused."
+            )
     return values, notes
 
 

@@ -21,8 +21,8 @@ from ottla.kraft.metadata.acls import (
     ResourceKind,
     ResourcePattern,
 )
-from ottla.kraft.metadata.config_definitions import TopicConfig
-from ottla.kraft.metadata.effective_config import ConfigLayers, topic_config
+from ottla.kraft.metadata.config_definitions import TOPIC_KEYS, TopicConfig
+from ottla.kraft.metadata.effective_config import SIZE_KEY, ConfigLayers, topic_config
 from ottla.topic_files.formatting import plain_rate
 from ottla.topic_files.model import MIN_ISR, PARTITIONS, REPLICAS, ClusterSnapshot, DescribedTopic, Subject, TopicFile
 
@@ -144,9 +144,14 @@ def _patterns_for(kind: ResourceKind, name: str) -> Iterator[ResourcePattern]:
     yield from (ResourcePattern(kind, PatternType.PREFIXED, name[: end + 1]) for end in range(len(name)))
 
 
+def _has_same_effect(key: str, old: str | None, new: str) -> bool:
+    """A cluster at a low metadata level describes a size above the maximum as the maximum."""
+    return old == new or (key == SIZE_KEY and old == str(TOPIC_KEYS[key].parse(new)))
+
+
 def _topic_differences(name: str, values: Mapping[str, str], topic: DescribedTopic) -> Iterator[Difference]:
     old_values = topic.values
-    changed = {key: value for key, value in values.items() if old_values.get(key) != value}
+    changed = {key: value for key, value in values.items() if not _has_same_effect(key, old_values.get(key), value)}
     if not changed:
         return
     old, new = (topic_config(ConfigLayers(topic=settings)) for settings in (old_values, old_values | changed))

@@ -76,6 +76,65 @@ def test_a_folder_beside_the_volume_is_refused() -> None:
     assert container.load(single_node() | suggested_lines(container.refusal(single_node()))).log_dir == CONFLUENT
 
 
+def test_a_folder_beside_a_named_volume_at_ottlas_folder_is_refused() -> None:
+    container = Container(OTTLA)
+    assert container.load(single_node() | suggested_lines(container.refusal(single_node()))).log_dir == OTTLA
+    container.create_data(single_node()["KAFKA_LOG_DIRS"])
+    assert container.load(single_node()).log_dir == single_node()["KAFKA_LOG_DIRS"]
+
+
+@pytest.mark.parametrize("source", [f"/docker/volumes/{'5e' * 32}/_data", "/shop_data/_data", "/home/ann/data"])
+def test_a_mount_that_may_be_the_images_own_volume_does_not_stop_apaches_examples(source: str) -> None:
+    container = Container()
+    container.write("/proc/self/mountinfo", f"3 1 8:1 {source} {OTTLA} rw - ext4 /dev/sda rw")
+    assert container.load(single_node()).log_dir == single_node()["KAFKA_LOG_DIRS"]
+
+
+@pytest.mark.parametrize(
+    ("mount_point", "file", "is_found"),
+    [
+        ("/kafka/config/kraft/server.properties", "/kafka/config/kraft/server.properties", True),
+        ("/config", "/config/server.properties", True),
+        ("/config", "/config/kraft/server.properties", True),
+        ("/project", "/project/kafka/server.properties", False),
+    ],
+)
+def test_a_server_properties_is_found_in_any_mount(mount_point: str, file: str, is_found: bool) -> None:
+    container = Container(mount_point)
+    container.write(file, SERVER_PROPERTIES)
+    assert not container.load({"OTTLA_LISTENERS": "GRPC://:9090,PEER://:9190"}).warnings
+    if is_found:
+        assert container.refusal({}).count(f"server --config {file}") == 1
+        container.create_data(OTTLA, is_translated=False)
+    assert bool(container.load({}).warnings) == is_found
+
+
+@pytest.mark.parametrize(
+    "addresses",
+    [
+        {},
+        {
+            "KAFKA_LISTENERS": "PLAINTEXT://kafka:9092,CONTROLLER://kafka:9093",
+            "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:9092",
+        },
+    ],
+)
+def test_one_error_has_all_the_lines_that_debeziums_variables_lack(addresses: dict[str, str]) -> None:
+    variables = {"NODE_ID": "7", "NODE_ROLE": "combined", "KAFKA_CONTROLLER_QUORUM_VOTERS": "7@kafka:9093"} | addresses
+    config = Container().load(variables | suggested_lines(Container().refusal(variables)))
+    assert (config.node_id, config.controller_quorum_voters) == (7, "7@kafka:9093")
+
+
+def test_one_error_has_the_lines_of_an_authorizer_that_allows_everything() -> None:
+    authorizer = {
+        "KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer",
+        "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true",
+    }
+    refusal = Container().refusal(ZOOKEEPER | authorizer)
+    assert suggested_lines(refusal) == authorizer
+    assert "secure" not in refusal
+
+
 def test_ottlas_own_folder_wins_over_a_volume() -> None:
     assert Container(CONFLUENT).load(KRAFT | {"OTTLA_LOG_DIR": "/data"}).log_dir == "/data"
 

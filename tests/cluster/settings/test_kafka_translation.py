@@ -160,7 +160,7 @@ def test_all_reasons_for_a_refusal_are_given_at_once() -> None:
         ({"KAFKA_CONTROLLER_LISTENER_NAMES": "QUORUM"}, "controller.listener.names must name exactly one"),
         ({"KAFKA_LISTENERS": "CONTROLLER://:9093,localhost:9092"}, "'localhost:9092' is not NAME://host:port"),
         ({"KAFKA_LISTENERS": "CONTROLLER://:9093,PLAINTEXT://:9090"}, "add GRPC://0.0.0.0:PORT"),
-        ({"KAFKA_PROCESS_ROLES": ""}, "add `KAFKA_PROCESS_ROLES: broker,controller`"),
+        ({"KAFKA_PROCESS_ROLES": ""}, "Set:\n    KAFKA_PROCESS_ROLES: broker,controller"),
     ],
 )
 def test_an_incomplete_node_is_refused(variables: dict[str, str], reason: str) -> None:

@@ -220,3 +220,10 @@ def test_an_earlier_release_reads_the_settings_that_it_would_have_refused(old: P
     nodes.wait_until_healthy()
     for topic in ("created", "altered", "inherits"):
         assert asyncio.run(_size_limit(cluster.bootstrap, topic)) == "16777216"
+    nodes.stop()
+    for node_id in (1, 2, 3):
+        nodes.start(node_id, CURRENT)
+    nodes.wait_until_healthy()
+    command(cluster, f"cluster raise-level {LATEST_METADATA_LEVEL}")
+    command(cluster, "topics alter created --config max.message.bytes=20971520")
+    assert asyncio.run(_size_limit(cluster.bootstrap, "created")) == "20971520"

@@ -52,6 +52,7 @@ class Lab:
         static: Mapping[str, str] | None = None,
         racks: Mapping[int, str] | None = None,
         hosts: str = "",
+        level: int = LATEST_METADATA_LEVEL,
     ) -> None:
         self.hosts = dict(enumerate(hosts, start=1))
         """The host of each broker: one letter of the argument."""
@@ -62,7 +63,7 @@ class Lab:
         self.log: list[list[Record]] = []
         self.unsettled: Collection[int] = ()
         """Fenced brokers that may still be in some ISRs."""
-        self.call(Bootstrap(), replies.Done)
+        self.call(Bootstrap(metadata_level=level), replies.Done)
         for node_id in range(1, brokers + 1):
             self.start(node_id, rack=(racks or {}).get(node_id, ""))
 

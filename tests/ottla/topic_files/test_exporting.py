@@ -4,7 +4,6 @@ import pytest
 
 from ottla.kraft.metadata.acls import AclFields, Operation, PatternType, Permission, ResourceKind
 from ottla.kraft.metadata.client_quotas import entity
-from ottla.storage.log_config import MAX_MESSAGE_BYTES
 from ottla.topic_files.exporting import export
 from ottla.topic_files.formatting import to_toml
 from ottla.topic_files.model import ClusterSnapshot, TopicFileError
@@ -43,7 +42,7 @@ def test_notes_name_what_the_file_lacks() -> None:
         hidden_topics=["secret"],
     )
     file, notes = export(cluster)
-    assert file.topics == {"a": SHAPE | {"max.message.bytes": str(MAX_MESSAGE_BYTES)}, "b": SHAPE}
+    assert file.topics == {"a": SHAPE | {"max.message.bytes": str(2**31 - 1)}, "b": SHAPE}
     for note, words in zip(
         notes,
         (

@@ -1,5 +1,6 @@
 """Configuration over the Kafka protocol: describes values with source and synonyms, and changes single keys or all."""
 
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
@@ -11,7 +12,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS
-from ottla.kraft.metadata.effective_config import broker_resource
+from ottla.kraft.metadata.effective_config import broker_resource, broker_value
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, Refusal
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS
@@ -39,6 +40,7 @@ RESOURCE_TYPES = {
 """The resource types by Kafka's numbers. Loggers (8) are valid but have no settings."""
 SET, DELETE, APPEND, SUBTRACT = 0, 1, 2, 3
 CHANGE_TIMEOUT_S = 15.0
+HOUR_MS = 3_600_000
 # Keys with list values, which support APPEND and SUBTRACT.
 LISTS = frozenset({"cleanup.policy", "log.cleanup.policy"}) | THROTTLED_REPLICAS_KEYS
 
@@ -81,11 +83,13 @@ class KafkaConfigs:
     ) -> list[DescribeConfigsResourceResult]:
         entries = [shown(resource, setting, request) for setting in self._admin.configs(resource)]
         if resource == broker_resource(self._node_id):
+            retention_ms = broker_value(self._admin.settings_layers(resource), "log.retention.ms")
+            hours = -1 if retention_ms < 0 else math.ceil(retention_ms / HOUR_MS)
             entries += [
                 DescribeConfigsResourceResult(
                     name=key, value=value, read_only=True, config_source=STATIC_SOURCE, config_type=STRING
                 )
-                for key, value in self._static_config.items()
+                for key, value in (*self._static_config.items(), ("log.retention.hours", str(hours)))
             ]
         return entries
 

@@ -273,14 +273,9 @@ def _own_config(services: KafkaServices) -> Mapping[str, str]:
     grpc = ",".join(
         f"{endpoint.name}://{endpoint.address}" for endpoint in services.advertised.values() if endpoint.is_grpc
     )
-    return {
+    return config.public_settings() | {
         "ottla.grpc.advertised.listeners": grpc,
-        "node.id": str(config.node_id),
         "broker.id": str(config.node_id),
-        "broker.rack": config.broker_rack,
-        "process.roles": config.process_roles,
-        "listeners": config.listeners,
         "advertised.listeners": advertised,
         "log.dirs": config.log_dir,
-        **({"authorizer.class.name": config.authorizer_class_name} if config.authorizer_class_name else {}),
     }
