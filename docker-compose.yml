@@ -19,6 +19,8 @@ x-node: &node
   # One name that resolves to all running nodes.
   networks:
     default: {aliases: [ottla]}
+  # The same as in the Dockerfile, because podman's builds drop an image's health check.
+  healthcheck: {test: [CMD, ottla-ready], interval: 4s, timeout: 5s, start_period: 5m, retries: 2}
   # A node waits up to safe.stop.timeout.ms, a minute, until the others can spare it.
   stop_grace_period: 90s
   # Keeps the last 50 MB of a node's log.

@@ -18,6 +18,7 @@ NIGHTLY = {
     "grpc-languages": r"compat/messaging/test_examples.py",
     "grpc-clients": r"compat/(messaging|proxies)/",
     "move-from-kafka": r"compat/move/",
+    "testcontainers": r"compat/testcontainers/",
     "kafka-tools": r"compat/|ottla/testing/test_outside.py",
     "model": r"model/",
     "windows": r"platforms/test_windows.py",

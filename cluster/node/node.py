@@ -306,6 +306,11 @@ class Node:
             await listener.serving(True)
         self.serving.set()
         log.info("serving", node=broker.node_id, cluster_id=broker.image.cluster_id)
+        if self._config.log_kafka_startup_line:
+            log.info(
+                "this is Ottla, but tools such as Testcontainers wait for these words of Kafka's log: Transitioning "
+                f"from RECOVERY to RUNNING; [KafkaServer id={broker.node_id}] started; Kafka Server started"
+            )
         if broker.image.acls and not broker.authorizer.enabled:
             # A new data directory does not show how its predecessor ran, and a restore may have brought the ACLs.
             log.warning("the cluster has ACLs, but this node does not enforce them", hint="set authorizer.class.name")

@@ -14,3 +14,6 @@ patches:
               - name: ottla
                 env:
                   - {name: OTTLA_BROKER_HOST, $patch: delete}
+                # Three pods must fit beside Kubernetes itself on a machine with two CPUs and 4 GB.
+                resources:
+                  requests: {cpu: 250m, memory: 512Mi}
