@@ -41,13 +41,17 @@ COPY deploy/docker/node.toml /etc/ottla/node.toml
 COPY deploy/docker/entrypoint /usr/local/bin/ottla-entrypoint
 COPY deploy/docker/kafka-tool /usr/local/lib/ottla/kafka-tool
 COPY deploy/docker/kafka-start /etc/kafka/docker/run
-COPY deploy/docker/bash-config /etc/confluent/docker/bash-config
+COPY deploy/docker/bash-env /etc/ottla/bash-env
 # COPY keeps the modes of the clone, which depend on its owner's umask. `COPY --chmod` would need BuildKit.
 RUN chmod 755 /usr/local/bin/ottla-ready /usr/local/bin/ottla-entrypoint /usr/local/lib/ottla/kafka-tool \
- && cd /etc/confluent/docker \
- && ln -s /etc/kafka/docker/run run && ln -s run launch && touch configure \
- && chmod 755 configure /etc/kafka/docker/run \
- && chmod 644 bash-config /etc/ottla/node.toml
+ && chmod 755 /etc/kafka/docker/run \
+ && chmod 644 /etc/ottla/bash-env /etc/ottla/node.toml
+# What Testcontainers runs in Confluent's image. Unlike dash, bash replaces itself with the last command of `sh -c`, so
+# that signals reach the node.
+RUN mkdir -p /etc/confluent/docker && cd /etc/confluent/docker \
+ && ln -s /etc/kafka/docker/run run && ln -s run launch && touch bash-config configure && chmod 755 configure \
+ && ln -sf bash /bin/sh
+ENV BASH_ENV=/etc/ottla/bash-env
 # Kafka's scripts and data folders, where the images of Confluent, Apache, Bitnami and wurstmeister have them.
 # A new volume takes the owner of the folder at which it is mounted.
 RUN set -e; \

@@ -28,7 +28,9 @@ def _image() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         # Ryuk is a third-party image that removes the containers that a killed test leaves behind.
         patch.setenv("TESTCONTAINERS_RYUK_DISABLED", "true")
+        # These would pull an image, to check Docker and to find its host from within a container.
         patch.setenv("TESTCONTAINERS_CHECKS_DISABLE", "true")
+        patch.setenv("TESTCONTAINERS_HOST_OVERRIDE", "127.0.0.1")
         yield
 
 
