@@ -36,6 +36,7 @@ from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from enum import Enum
+from typing import Literal
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.failover.controller_client import ControllerClient
@@ -117,7 +118,6 @@ class BrokerLease:
         self._session_timeout_ms = session_timeout_ms
         self._suspect_ms = suspect_ms
         self._confirmed_ms: int | None = None
-        # The end of the lease, as currently known.
         self._end_ms = -1
         self._deposed_ms: int | None = None
         self._registered_ms = 0
@@ -140,8 +140,7 @@ class BrokerLease:
         """Whether other nodes count on this broker: it has a lease, is not fenced, and has not asked to be."""
         self._end_changed = asyncio.Event()
         self._must_register = False
-        self._logged_failure = False
-        self._logged_expiry = False
+        self._warned_of: set[Literal["expiry", "failure"]] = set()
         self._heartbeats_in_flight: dict[asyncio.Task[None], None] = {}
         self.full_brokers: Collection[int] = ()
         """The brokers whose disks are full, as of the controller's last answer."""
@@ -358,7 +357,7 @@ class BrokerLease:
     def _log_lapse(self) -> None:
         if self._leaving:
             return
-        self._logged_expiry = True
+        self._warned_of.add("expiry")
         log.warning("lease expired", effect="this node rejects reads and writes until it is renewed")
         now_ms = self._now_ms()
         self._lapses_ms.append(now_ms)
@@ -441,8 +440,8 @@ class BrokerLease:
                 log.warning("registering again", reason=str(error))
                 self._must_register = True
                 self._heartbeat_due.set()
-            elif not self._logged_failure:
-                self._logged_failure = True
+            elif "failure" not in self._warned_of:
+                self._warned_of.add("failure")
                 log.warning("lease not renewed", reason=str(error))
             return
         assert isinstance(reply, HeartbeatReply), reply
@@ -459,8 +458,8 @@ class BrokerLease:
     def _handle_reply(self, reply: HeartbeatReply, sent_ms: int) -> None:
         if self._is_overtaken(sent_ms):
             return
-        if self._logged_failure or self._logged_expiry:
-            self._logged_failure = self._logged_expiry = False
+        if self._warned_of:
+            self._warned_of.clear()
             log.info("lease renewed")
         # Counted from the time of the request: the controller's session begins no earlier.
         self._confirmed_ms = sent_ms
