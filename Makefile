@@ -141,6 +141,7 @@ bench: setup     ## the figures of benchmarks/README.md
 	$(BIN)/python -m benchmarks.run
 
 bench-against: setup  ## this version and COMMIT=... in turn, ten pairs: the ratios, and whether any is too high
+	$(call install_step,$(INSTALL) --group against)
 	$(BIN)/python -m benchmarks.against $(COMMIT)
 
 compare: setup   ## Ottla next to a warmed-up Apache Kafka, ten minutes; needs Java and Maven; MORE=--secure
