@@ -269,20 +269,20 @@ class ServiceUnderTest:
         return not self._has_stalled
 
     async def wait_for_moment(self, moment: FaultMoment) -> bool:
-        obstacle = "the service's group is unknown"
+        obstacle, is_too_fast = "the service's group is unknown", False
         if self.group or moment == "during work":
             try:
                 if await self._keep_backlog_until(moment):
                     return True
                 obstacle = f"for {MOMENT_WAIT_S[moment]:g} s, {USUAL_OBSTACLES[moment]}"
+                is_too_fast = not self._had_backlog
             except ClientError as error:
                 obstacle = f"the offsets of {self.group} were not read: {error}"
         self._warn(f"At {self._recorder.now():.0f} s, a fault could not be timed to come {moment}: {obstacle}.")
         if moment == "after a commit":
-            is_too_fast = bool(self.group) and not self._had_backlog
             advice = NO_COMMIT if self.group else NO_GROUP
             self._recorder.record(KillAimed(self._recorder.now(), "too fast" if is_too_fast else "missed", advice))
-            self._should_aim_again = self._had_backlog
+            self._should_aim_again = bool(self.group) and not is_too_fast
         return False
 
     def should_aim_again(self) -> bool:

@@ -1,13 +1,14 @@
 """Kills wait for the moments around a commit, which the test sees in the offsets of the service's group."""
 
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
 
 from ottla.chaos.apps.backlog import RATE_MAX, SIZE_MAX, SIZE_MIN, Backlog
 from ottla.chaos.apps.groups import GroupSearch
+from ottla.chaos.apps.service import ServiceUnderTest
 from ottla.chaos.checkers.coverage import warnings_about_kills
 from ottla.chaos.checkers.ledger import Ledger
 from ottla.chaos.checkers.verdict import judge_history
@@ -24,6 +25,7 @@ from ottla.chaos.history import (
 )
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario_files import parse_scenario
+from ottla.client.errors import ClientError
 from ottla.lab.loop import simulate
 from tests.support.bad_services import history, result
 
@@ -157,3 +159,19 @@ def test_a_pass_needs_a_kill_after_a_commit_if_the_service_had_a_backlog(
     assert verdict.explanation.endswith("Slow it down.") == (expected == "inconclusive")
     assert ("after a commit was not tested" in verdict.explanation) == (outcomes == ["too fast"])
     assert max(fault.repeats for fault in plan_faults(scenario, 1)) == (0 if rule else 3)
+
+
+def test_a_service_whose_offsets_cannot_be_read_is_not_called_too_fast() -> None:
+    text = 'faults = [{ kinds = ["kill"], roles = ["app"] }]\n[app]\ncommand = "a"\ngroup = "billing"\n'
+    scenario = parse_scenario(f'{text}results = {{ command = "b" }}\nvalue = "$id"')
+
+    async def aim() -> None:
+        recorder = HistoryRecorder()
+        service = ServiceUnderTest(scenario, Mock(), Mock(), "run", recorder)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(service, "_committed", AsyncMock(side_effect=ClientError("timed out")))
+            assert not await service.wait_for_moment("after a commit")
+        assert [attempt.outcome for attempt in History(recorder.events).of_type(KillAimed)] == ["missed"]
+        assert service.should_aim_again()
+
+    simulate(aim())
