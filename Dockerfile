@@ -49,7 +49,8 @@ RUN chmod 755 /usr/local/bin/ottla-ready /usr/local/bin/ottla-entrypoint /usr/lo
 # What Testcontainers runs in Confluent's image. Unlike dash, bash replaces itself with the last command of `sh -c`, so
 # that signals reach the node.
 RUN mkdir -p /etc/confluent/docker && cd /etc/confluent/docker \
- && ln -s /etc/kafka/docker/run run && ln -s run launch && touch bash-config configure && chmod 755 configure \
+ && ln -s /etc/kafka/docker/run run && ln -s run launch && ln -s /etc/ottla/bash-env bash-config \
+ && touch configure && chmod 755 configure \
  && ln -sf bash /bin/sh
 ENV BASH_ENV=/etc/ottla/bash-env
 # Kafka's scripts and data folders, where the images of Confluent, Apache, Bitnami and wurstmeister have them.

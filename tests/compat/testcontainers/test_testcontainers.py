@@ -78,6 +78,8 @@ def test_python() -> None:
         assert consumed(bootstrap) == b"apple"
     with KafkaContainer("ottla:8.0.0").with_kraft() as container:
         assert consumed(container.get_bootstrap_server()) == b"apple"
+        container.get_wrapped_container().stop(timeout=int(LIMIT_S))
+        assert container.get_wrapped_container().wait()["StatusCode"] == 0
 
 
 def test_the_snippets_of_the_guide_are_those_that_run_here() -> None:
