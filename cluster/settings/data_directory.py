@@ -11,7 +11,7 @@ from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.settings.sources import GivenSetting
+from ottla.cluster.settings.sources import ENVIRONMENT, GivenSetting
 
 KAFKA_VOLUMES = {
     # Confluent
@@ -29,6 +29,7 @@ KAFKA_VOLUMES = {
     "/tmp/kafka-logs": "/tmp/kafka-logs",
 }
 """The data directory for each mount point of Kafka's images. Nodes find their data by these paths: never change one."""
+IMAGE_VOLUME = "/var/lib/ottla"
 _IMAGE_FILE = "/usr/local/bin/ottla-ready"
 _CONTAINER_FILES = ("/.dockerenv", "/run/.containerenv")
 """Docker and Podman create one of these in each container."""
@@ -136,13 +137,21 @@ def choose_data_directory(files: NodeFiles, default: str, log_dirs: GivenSetting
     if log_dirs is None:
         for folder in folders[:-1]:
             refuse_kafka_data(files, folder, *files.subfolders(folder))
-    elif (volumes or files.is_named_volume(default)) and files.is_outside_volume(folders[0], anonymous_counts=True):
-        volume = volumes[0] if volumes else default
-        raise ConfigurationError(
-            f"{log_dirs} is {folders[0]}, so the volume at {volume} would stay empty, and the records would be "
-            f"deleted with the container. Change that line to `{log_dirs.name}: {KAFKA_VOLUMES.get(volume, volume)}`"
-        )
+    else:
+        refuse_unused_volume(files, log_dirs)
     return DataDirectory(folders[0])
+
+
+def refuse_unused_volume(files: NodeFiles, log_dirs: GivenSetting) -> None:
+    """Raise ConfigurationError if Kafka's `log_dirs` would put a new node's data beside the volume for it."""
+    folder, volumes = str(PurePosixPath(log_dirs.value)), files.kafka_volumes()
+    if (volumes or files.is_named_volume(IMAGE_VOLUME)) and files.is_outside_volume(folder, anonymous_counts=True):
+        volume = volumes[0] if volumes else IMAGE_VOLUME
+        line = log_dirs.name + (": " if log_dirs.origin == ENVIRONMENT else "=") + KAFKA_VOLUMES.get(volume, volume)
+        raise ConfigurationError(
+            f"{log_dirs} is {folder}, so the volume at {volume} would stay empty, and the records would be deleted "
+            f"with the container. Change that line to `{line}`"
+        )
 
 
 def _existing_directory(used: list[str], preferred: str, expected: str) -> DataDirectory:

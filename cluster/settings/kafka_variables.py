@@ -7,7 +7,13 @@ identity and its settings, and warns.
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from ottla.cluster.settings.data_directory import DataDirectory, NodeFiles, choose_data_directory
+from ottla.cluster.settings.data_directory import (
+    IMAGE_VOLUME,
+    DataDirectory,
+    NodeFiles,
+    choose_data_directory,
+    refuse_unused_volume,
+)
 from ottla.cluster.settings.kafka_spellings import converted_value, resolve_spellings
 from ottla.cluster.settings.kafka_translation import TRANSLATED_KEYS
 from ottla.cluster.settings.listener_overrides import split_override
@@ -17,7 +23,7 @@ from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, is_ignored, ref
 DEFAULT_LOG_DIR = "ottla-data"
 _IMAGE_SETTINGS = (
     ("/etc/ottla/node.toml", "HTTP://0.0.0.0:8080,GRPC://0.0.0.0:9090,KAFKA://0.0.0.0:9092,PEER://0.0.0.0:9190"),
-    (ENVIRONMENT, "/var/lib/ottla"),
+    (ENVIRONMENT, IMAGE_VOLUME),
 )
 """The origins and values of `listeners` and `log.dir` in Ottla's image. The user has not chosen them."""
 _IDENTITY_KEYS = frozenset({"node.id", "controller.quorum.voters", "listeners"})
@@ -83,6 +89,8 @@ def with_kafka_variables(
     own_dir, kafka_dir = _log_dir(own), _log_dir(used)
     default = str(own_dir.value) if own_dir else DEFAULT_LOG_DIR
     directory = DataDirectory(default) if "log.dir" in chosen_keys else choose_data_directory(files, default, kafka_dir)
+    if own_dir and own_dir.name == "log.dirs" and files.is_image and files.is_translated(default) is None:
+        refuse_unused_volume(files, own_dir)
     warnings = list(directory.warnings)
     read_files = {setting.origin for setting in own}
     is_unconfigured = files.is_image and not has_identity

@@ -76,6 +76,14 @@ def test_a_folder_beside_the_volume_is_refused() -> None:
     assert container.load(single_node() | suggested_lines(container.refusal(single_node()))).log_dir == CONFLUENT
 
 
+def test_a_properties_file_with_a_folder_beside_the_volume_is_refused_until_the_node_has_data() -> None:
+    container = Container("/var/lib/ottla")
+    file = container.write("/config/server.properties", "log.dirs=/tmp/kraft-logs")
+    assert "Change that line to `log.dirs=/var/lib/ottla`" in container.refusal({}, file)
+    container.create_data("/tmp/kraft-logs")
+    assert container.load({}, file).log_dir == "/tmp/kraft-logs"
+
+
 def test_a_folder_beside_a_named_volume_at_ottlas_folder_is_refused() -> None:
     container = Container(OTTLA)
     assert container.load(single_node() | suggested_lines(container.refusal(single_node()))).log_dir == OTTLA
