@@ -60,9 +60,10 @@ from ottla.cluster.security.authorization.standard_authorizer import StandardAut
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService, ProducerIdManager
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
-from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.delete_records import DeleteRecordsForwarder, DeleteRecordsService
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
@@ -331,6 +332,9 @@ class Broker:
             self.advertised_metadata,
             self.quotas,
             authorizer=self.authorizer,
+        )
+        self.forwarded_deletes = DeleteRecordsForwarder(
+            self.delete_records, self.rpc, PartitionLeaderLocator(self.admin)
         )
         self.acls = AclService(self.admin, self.authorizer)
         self.users = ScramUserService(self.admin, self.authorizer)

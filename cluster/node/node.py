@@ -370,7 +370,7 @@ def grpc_services(
         node_id=broker.node_id,
         admin=broker.admin,
         quorum=broker.quorum,
-        delete_records=broker.delete_records,
+        delete_records=broker.forwarded_deletes,
         quotas=ClientQuotaService(broker.admin),
         log_dir=log_dir,
         acls=broker.acls,

@@ -3,15 +3,38 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+import msgspec
+
+from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.callbacks import Callbacks
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.storage.errors import OffsetOutOfRangeError
+
+FORWARD_TIMEOUT_S = 10.0
+
+
+class DeleteRecordsRequest(msgspec.Struct, frozen=True):
+    """A client's request for one partition. The leader authorizes and audits `caller`, as if it had called there."""
+
+    caller: Caller
+    topic: str
+    partition: int
+    before_offset: int
+
+
+DELETE_RECORDS: RpcMethod[DeleteRecordsRequest, int] = RpcMethod(
+    "DeleteRecords", DeleteRecordsRequest, int, TrafficClass.CLIENTS
+)
+"""Sent to the leader of a partition. The reply is the new log start offset."""
 
 
 class RecordDeletion(NamedTuple):
@@ -63,3 +86,33 @@ class DeleteRecordsService:
         except OttlaError as error:
             return RecordDeletion(error)
         return RecordDeletion(None, partition.start_offset)
+
+
+class DeleteRecordsForwarder:
+    """Deletes records at any node, for gRPC clients, which need not know the leaders."""
+
+    def __init__(self, service: DeleteRecordsService, peers: PeerRpc, leaders: PartitionLeaderLocator) -> None:
+        self._service = service
+        self._leaders = peers.register(DELETE_RECORDS, self, leaders)
+
+    async def delete(self, caller: Caller, topic: str, index: int, before_offset: int) -> RecordDeletion:
+        """Like `DeleteRecordsService.delete`. If the leader does not answer, the error is the one of this node."""
+        # This node checks the rights first, so that a caller without them learns nothing about the topic.
+        deletion = await self._service.delete(caller, topic, index, before_offset)
+        if not isinstance(deletion.error, NotLeaderOrFollowerError):
+            return deletion
+        request = DeleteRecordsRequest(caller, topic, index, before_offset)
+        try:
+            return RecordDeletion(None, await self._leaders.call_target_once(request, FORWARD_TIMEOUT_S))
+        except PeerGoneError:
+            # A leader of release 0.3.0 lacks the method.
+            return deletion
+        except OttlaError as error:
+            return RecordDeletion(error)
+
+    async def handle_rpc(self, request: DeleteRecordsRequest) -> int:
+        """Delete records of a partition that this node leads. Raises the partition's error."""
+        deletion = await self._service.delete(request.caller, request.topic, request.partition, request.before_offset)
+        if deletion.error is not None:
+            raise deletion.error
+        return deletion.log_start_offset

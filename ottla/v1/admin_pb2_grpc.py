@@ -294,7 +294,8 @@ class AdminServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeleteRecords(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node accepts it, and forwards each partition to its leader. Repeat the partitions with a retriable error.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')

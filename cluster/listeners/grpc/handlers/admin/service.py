@@ -28,7 +28,7 @@ from ottla.cluster.security.authorization.requirements import STORE_CHANGE
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.client_quotas import ClientQuotaService
-from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.delete_records import DeleteRecordsForwarder
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.cluster.services.scram_users import RequestedCredential, ScramUserService
 from ottla.cluster.services.transactions.admin import TransactionAdminService
@@ -78,7 +78,7 @@ class GrpcAdmin:
         node_id: int,
         admin: AdminService,
         quorum: QuorumService,
-        delete_records: DeleteRecordsService,
+        delete_records: DeleteRecordsForwarder,
         quotas: ClientQuotaService,
         log_dir: LogDirService,
         acls: AclService,
@@ -174,7 +174,7 @@ class GrpcAdmin:
         return pb.CreatePartitionsResponse()
 
     async def DeleteRecords(self, request: pb.DeleteRecordsRequest, call: Call) -> pb.DeleteRecordsResponse:
-        """Delete the oldest records of partitions that this node leads."""
+        """Delete the oldest records of partitions, each at its leader."""
         response = pb.DeleteRecordsResponse()
         caller = call.caller
         yield_budget = YieldBudget()
