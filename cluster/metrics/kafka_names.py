@@ -112,6 +112,7 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
         ("hot_keys", "Warnings that one key fills the read-ahead of Consume or Pull.", facts.hot_keys),
     ):
         yield single_series(f"ottla_consume_{name}_total", MetricKind.COUNTER, meaning, value)
+    yield _gauge("ottla_open_readers", "Read calls that this node serves, over gRPC and HTTP.", facts.open_readers)
     yield _gauge("ottla_share_sessions", "Share consumers that fetch from this node.", facts.share_sessions)
     yield single_series(
         "ottla_share_over_delivery_limit_total",

@@ -130,6 +130,7 @@ class NodeSnapshot(NamedTuple):
     hot_keys: int = 0
     refused_calls: Sequence[tuple[tuple[str, str], int]] = ()
     """This comes from `GrpcQueueCounters`."""
+    open_readers: int = 0
     share_sessions: int = 0
     over_delivery_limit: int = 0
     """This comes from `ShareCounters`."""

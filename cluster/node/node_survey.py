@@ -101,6 +101,7 @@ class NodeSurvey:
             expired_records=self._counters.consumers.expired,
             hot_keys=self._counters.consumers.hot_keys,
             refused_calls=list(self._counters.grpc_queues.refused.items()),
+            open_readers=broker.messaging.reads.open_readers,
             share_sessions=len(broker.shares.fetch.sessions),
             over_delivery_limit=self._counters.shares.over_delivery_limit,
             transactions=await self._transactions(),

@@ -289,11 +289,14 @@ class ReadRequest(_message.Message):
     TEXT_FIELD_NUMBER: _builtins.int
     MAX_RESPONSE_BYTES_FIELD_NUMBER: _builtins.int
     KEEPALIVE_MS_FIELD_NUMBER: _builtins.int
+    TAIL_FIELD_NUMBER: _builtins.int
+    SKIP_DELETED_FIELD_NUMBER: _builtins.int
+    KEY_PARTITION_ONLY_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     start: Global___StartPosition.ValueType
     """LATEST starts before the oldest open transaction of each partition, as in Kafka."""
     cursor: _builtins.str
-    """The cursor of the last response that you have processed. It overrides start, start_time and start_offsets."""
+    """The cursor of the last response that you have processed. It overrides start, start_time, tail and start_offsets."""
     key: _builtins.bytes
     """Only records with exactly this key. The node still scans all selected partitions, and quotas count those bytes."""
     key_text: _builtins.str
@@ -310,10 +313,22 @@ class ReadRequest(_message.Message):
     """The node sends a response at least this often, if necessary without records. After three times as long without a
     response, continue at another node. 0: 10,000; otherwise 1,000 to 10,000.
     """
+    tail: _builtins.int
+    """Instead of start: each partition starts this many offsets before the place where LATEST starts, or at its first
+    record. Compaction and transactions leave gaps between offsets, so you may get fewer records.
+    """
+    skip_deleted: _builtins.bool
+    """If unread records were deleted, continue at the first record that is left, instead of ending with OUT_OF_RANGE. See
+    skipped_partitions. A truncated log and a topic that was created again still end the call.
+    """
+    key_partition_only: _builtins.bool
+    """With a key: read only the partition that Publish chooses for it. Records that another partitioner has put elsewhere
+    are missed. If added partitions move the key, the call ends with OUT_OF_RANGE, also when it is resumed.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Empty: those of the cursor, or else all. Partitions that are added later are then read from their beginning. A call
-        reads at most 200 partitions.
+        reads at most 200 partitions. A cursor keeps the positions of the partitions that are not selected.
         """
 
     @_builtins.property
@@ -322,7 +337,7 @@ class ReadRequest(_message.Message):
 
     @_builtins.property
     def start_offsets(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
-        """The first offset to read, by partition. The other partitions follow start or start_time."""
+        """The first offset to read, by partition. The other partitions follow start, start_time or tail."""
 
     def __init__(
         self,
@@ -339,14 +354,22 @@ class ReadRequest(_message.Message):
         text: _builtins.bool = ...,
         max_response_bytes: _builtins.int = ...,
         keepalive_ms: _builtins.int = ...,
+        tail: _builtins.int | None = ...,
+        skip_deleted: _builtins.bool = ...,
+        key_partition_only: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key", "start_time", b"start_time"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_tail", b"_tail", "key", b"key", "start_time", b"start_time", "tail", b"tail"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "cursor", b"cursor", "keepalive_ms", b"keepalive_ms", "key", b"key", "key_text", b"key_text", "max_response_bytes", b"max_response_bytes", "partitions", b"partitions", "start", b"start", "start_offsets", b"start_offsets", "start_time", b"start_time", "stop_when_caught_up", b"stop_when_caught_up", "text", b"text", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_tail", b"_tail", "cursor", b"cursor", "keepalive_ms", b"keepalive_ms", "key", b"key", "key_partition_only", b"key_partition_only", "key_text", b"key_text", "max_response_bytes", b"max_response_bytes", "partitions", b"partitions", "skip_deleted", b"skip_deleted", "start", b"start", "start_offsets", b"start_offsets", "start_time", b"start_time", "stop_when_caught_up", b"stop_when_caught_up", "tail", b"tail", "text", b"text", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
     _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    _WhichOneofReturnType__tail: _TypeAlias = _typing.Literal["tail"]  # noqa: Y015
+    _WhichOneofArgType__tail: _TypeAlias = _typing.Literal["_tail", b"_tail"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__tail) -> _WhichOneofReturnType__tail | None: ...
 
 Global___ReadRequest: _TypeAlias = ReadRequest  # noqa: Y015
 
@@ -357,6 +380,7 @@ class ReadResponse(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     CURSOR_FIELD_NUMBER: _builtins.int
     CAUGHT_UP_FIELD_NUMBER: _builtins.int
+    SKIPPED_PARTITIONS_FIELD_NUMBER: _builtins.int
     cursor: _builtins.str
     """The position after this response: opaque text of at most 4,096 characters, which is safe in a URL."""
     caught_up: _builtins.bool
@@ -369,16 +393,21 @@ class ReadResponse(_message.Message):
         response, which confirms the start.
         """
 
+    @_builtins.property
+    def skipped_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """With skip_deleted: the partitions in which this response's cursor is the first one past deleted records."""
+
     def __init__(
         self,
         *,
         records: _abc.Iterable[Global___PartitionRecord] | None = ...,
         cursor: _builtins.str = ...,
         caught_up: _builtins.bool = ...,
+        skipped_partitions: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["caught_up", b"caught_up", "cursor", b"cursor", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["caught_up", b"caught_up", "cursor", b"cursor", "records", b"records", "skipped_partitions", b"skipped_partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

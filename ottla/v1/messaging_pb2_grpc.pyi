@@ -41,8 +41,8 @@ class MessagingServiceStub:
     it.
     """
     PublishAtomic: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PublishAtomicRequest, _messaging_pb2.PublishAtomicResponse]
-    """Publishes to several topics and partitions in one transaction: consumers of committed records get all of them or
-    none.
+    """Publishes to several topics and partitions in one transaction. If it commits, all records become visible to
+    consumers, but not at the same instant in all partitions. Otherwise none does.
     """
     StreamPublish: _grpc.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
@@ -52,8 +52,8 @@ class MessagingServiceStub:
     Read: _grpc.UnaryStreamMultiCallable[_messaging_pb2.ReadRequest, _messaging_pb2.ReadResponse]
     """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
     an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
-    reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated, and
-    INCONSISTENT_TOPIC_ID if the topic was created again.
+    reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated or
+    the key has moved to another partition, and INCONSISTENT_TOPIC_ID if the topic was created again.
     """
     Consume: _grpc.StreamStreamMultiCallable[_messaging_pb2.ConsumeRequest, _messaging_pb2.ConsumeResponse]
     """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
@@ -77,8 +77,8 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     it.
     """
     PublishAtomic: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PublishAtomicRequest, _messaging_pb2.PublishAtomicResponse]  # type: ignore[assignment]
-    """Publishes to several topics and partitions in one transaction: consumers of committed records get all of them or
-    none.
+    """Publishes to several topics and partitions in one transaction. If it commits, all records become visible to
+    consumers, but not at the same instant in all partitions. Otherwise none does.
     """
     StreamPublish: _aio.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]  # type: ignore[assignment]
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
@@ -88,8 +88,8 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     Read: _aio.UnaryStreamMultiCallable[_messaging_pb2.ReadRequest, _messaging_pb2.ReadResponse]  # type: ignore[assignment]
     """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
     an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
-    reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated, and
-    INCONSISTENT_TOPIC_ID if the topic was created again.
+    reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated or
+    the key has moved to another partition, and INCONSISTENT_TOPIC_ID if the topic was created again.
     """
     Consume: _aio.StreamStreamMultiCallable[_messaging_pb2.ConsumeRequest, _messaging_pb2.ConsumeResponse]  # type: ignore[assignment]
     """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
@@ -122,8 +122,8 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _messaging_pb2.PublishAtomicRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.PublishAtomicResponse, _abc.Awaitable[_messaging_pb2.PublishAtomicResponse]]:
-        """Publishes to several topics and partitions in one transaction: consumers of committed records get all of them or
-        none.
+        """Publishes to several topics and partitions in one transaction. If it commits, all records become visible to
+        consumers, but not at the same instant in all partitions. Otherwise none does.
         """
 
     @_abc_1.abstractmethod
@@ -145,8 +145,8 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_abc.Iterator[_messaging_pb2.ReadResponse], _abc.AsyncIterator[_messaging_pb2.ReadResponse]]:
         """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
         an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
-        reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated, and
-        INCONSISTENT_TOPIC_ID if the topic was created again.
+        reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated or
+        the key has moved to another partition, and INCONSISTENT_TOPIC_ID if the topic was created again.
         """
 
     @_abc_1.abstractmethod

@@ -9,7 +9,7 @@ from ottla.records.batch import BatchHeader, iter_headers, validate_batch
 from ottla.records.buffer import Buffer
 from ottla.records.compression import Compression
 from ottla.records.placeholders import placeholder
-from ottla.records.record import UNREADABLE, Record, decode_records, unpacked
+from ottla.records.record import UNREADABLE, Record, decode_records, may_have_key, unpacked
 
 MAX_RECORDS_PER_STEP = 500
 """Records per portion: two or three milliseconds on the event loop, including their processing."""
@@ -17,13 +17,20 @@ MAX_BATCHES_PER_STEP = 50
 """Batches per portion, for batches with a single record each."""
 MAX_BYTES_PER_STEP = 1 << 20
 """A portion opens no further batch after this many decompressed bytes."""
+SCAN_STEP_DIVISOR = 10
+"""A scan for a key takes smaller steps. No client slows it down by reading responses, so it runs in every iteration of
+the event loop, and a publish needs about twenty of them."""
 
 
 class BatchUnpacker:
     """Decodes batches. One that cannot be decoded yields its placeholder."""
 
-    def __init__(self, batches: Buffer, offset: int, where: str) -> None:
-        """Skip the records before `offset`. `where` names the partition in messages, such as orders-0."""
+    def __init__(self, batches: Buffer, offset: int, where: str, key: bytes | None = None) -> None:
+        """Skip the records before `offset`, and with a `key` also the batches that cannot contain it.
+
+        `where` names the partition in messages, such as orders-0.
+        """
+        self._key = key
         self._batches = memoryview(batches)
         self._headers = iter_headers(self._batches)
         self._offset = offset
@@ -39,11 +46,13 @@ class BatchUnpacker:
         Raises CorruptBatchError for a wrong checksum.
         """
         records: list[Record] = []
-        opened, yield_budget, max_bytes = 0, YieldBudget(), self.unpacked_bytes + MAX_BYTES_PER_STEP
-        while len(records) < MAX_RECORDS_PER_STEP and not (records and opened >= MAX_BATCHES_PER_STEP):
+        divisor = 1 if self._key is None else SCAN_STEP_DIVISOR
+        opened, yield_budget, max_bytes = 0, YieldBudget(1 / divisor), self.unpacked_bytes + MAX_BYTES_PER_STEP
+        max_records = MAX_RECORDS_PER_STEP // divisor
+        while len(records) < max_records and not (records and opened >= MAX_BATCHES_PER_STEP):
             # A reader that continues in the middle of a batch skips the records before its offset.
             await yield_budget.pause()
-            portion = self._take_records(MAX_RECORDS_PER_STEP - len(records))
+            portion = self._take_records(max_records - len(records))
             records += (record for record in portion if record.offset >= self._offset)
             if portion:
                 continue
@@ -80,7 +89,8 @@ class BatchUnpacker:
                 data = unpacked(header, batch)
             else:
                 data = await run_in_cpu_thread(unpacked, header, batch)
-            self._records = decode_records(header, data)
-            self.unpacked_bytes += len(data)
+            if self._key is None or may_have_key(data, self._key):
+                self._records = decode_records(header, data)
+                self.unpacked_bytes += len(data)
         except UNREADABLE as error:
             self._records = iter((placeholder(self._where, header, batch, error),))

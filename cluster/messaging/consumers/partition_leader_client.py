@@ -13,7 +13,7 @@ from ottla.cluster.messaging.consumers.log_continuity import (
     find_discontinuity,
 )
 from ottla.cluster.messaging.consumers.lost_records import confirmed_loss
-from ottla.cluster.peers.network import TrafficClass
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
@@ -136,6 +136,14 @@ class PartitionLeaderClient:
                 finally:
                     del self._waiting_reads[wait]
         return LeaderAnswer(next_offset=query.offset)
+
+    async def call_once(self, query: GetOffsetRange) -> LeaderAnswer:
+        """Like `call`, but raise a retriable error instead of trying again."""
+        try:
+            async with asyncio.timeout(ATTEMPT_S):
+                return _checked_answer(query, await self._leaders.call_target_once(query, ATTEMPT_S))
+        except TimeoutError:
+            raise PeerGoneError(f"the leader of {query.topic}-{query.partition} has not answered in time") from None
 
     def end_outdated_reads(self, old: MetadataImage, new: MetadataImage) -> None:
         """End the waiting reads whose leader has changed or whose records are lost. They would last until a timeout."""

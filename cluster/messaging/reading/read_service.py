@@ -1,38 +1,40 @@
-"""Opens readers: asks the leaders where each partition starts and where it ends now."""
+"""Opens readers, and admits their starts in order.
 
-from collections.abc import AsyncIterator, Mapping, Sequence
+A start costs 0.3 ms for each partition. If hundreds of them advanced together, all would finish after their clients had
+given up. So a topic has only a few at a time, and the others wait in a queue. They leave it with an error while their
+clients still have most of their time: otherwise only starts that are about to be cancelled would reach its head.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import NamedTuple
+from functools import partial
+from weakref import WeakValueDictionary
 
 from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
-from ottla.cluster.messaging.consumers.log_continuity import Continuation, TopicRecreatedError
-from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadStart
-from ottla.cluster.messaging.reading.cursor import Cursor, Position
+from ottla.cluster.messaging.reading.read_options import ReadOptions
 from ottla.cluster.messaging.reading.record_waits import RecordWaits
-from ottla.cluster.messaging.reading.topic_reader import TopicReader, check_partition_count
+from ottla.cluster.messaging.reading.start_positions import PartitionStart, StartFinder
+from ottla.cluster.messaging.reading.topic_reader import TopicReader
 from ottla.cluster.peers.rpc import ATTEMPT_S
-from ottla.cluster.services.offsets import OffsetQuery
 from ottla.common.concurrency import run_to_their_ends
-from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
-from ottla.kraft.metadata.image import MetadataImage, TopicImage
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import UnknownTopicError
+from ottla.kraft.metadata.image import MetadataImage
 
 START_TIMEOUT_S = 10.0
 """The start of a call waits this long for a leader."""
+STARTS_PER_TOPIC = 2
 
 
-class ReadOptions(NamedTuple):
-    """What a client reads. A cursor overrides `offsets`, and these override `start`."""
+class TooManyStartsError(OttlaError):
+    """A reader has waited too long for the starts of other readers."""
 
-    topic: str
-    partitions: frozenset[int]
-    """Empty for those of the cursor, or else for the whole topic."""
-    start: OffsetQuery
-    timestamp_ms: int
-    offsets: Mapping[int, int]
-    cursor: Cursor | None
-    stops_at_end: bool
+    code = ErrorCode.BROKER_NOT_AVAILABLE
+    retriable = True
+    retry_after_ms = 1000
 
 
 class ReadService:
@@ -42,17 +44,27 @@ class ReadService:
         self._node = dependencies
         self._registry = registry
         self._readers: dict[str, dict[TopicReader, None]] = {}
+        self._start_slots = WeakValueDictionary[str, asyncio.Semaphore]()
+        """By topic, so that a leader that hangs holds up no reader of another topic."""
         self.waits = RecordWaits(dependencies, registry)
         self.steps = RoundLimiter()
         """A reader takes a slot for each step, because one record can wake thousands of them."""
 
+    @property
+    def open_readers(self) -> int:
+        """The number of calls that have started and not ended."""
+        return sum(map(len, self._readers.values()))
+
     @asynccontextmanager
-    async def open_reader(self, options: ReadOptions) -> AsyncIterator[TopicReader]:
-        """Provide a reader whose positions the leaders have checked. Raises OttlaError."""
+    async def open_reader(self, options: ReadOptions, max_queue_s: float) -> AsyncIterator[TopicReader]:
+        """Provide a reader whose positions the leaders have checked.
+
+        Raises TooManyStartsError after `max_queue_s` in the queue, and other OttlaErrors.
+        """
         self._registry.check_open()
         # With stale metadata, the reader could miss a new partition, or take its end offset from a replaced leader.
         await self._node.metadata_view.confirm_metadata(ATTEMPT_S)
-        reader = await self._new_reader(options, self._node.metadata_view.image)
+        reader = await self._new_reader(options, self._node.metadata_view.image, max_queue_s)
         readers = self._readers.setdefault(options.topic, {})
         readers[reader] = None
         try:
@@ -70,58 +82,56 @@ class ReadService:
                 for reader in readers:
                     reader.changed.set()
 
-    async def _new_reader(self, options: ReadOptions, image: MetadataImage) -> TopicReader:
+    async def _new_reader(self, options: ReadOptions, image: MetadataImage, max_queue_s: float) -> TopicReader:
         topic = image.topics_by_name.get(options.topic)
         if topic is None:
             name = options.topic[:250]
             raise UnknownTopicError(f"there is no topic {name!r}: `ottla topics create {name}` creates it")
-        if options.cursor is not None and options.cursor.topic_id != topic.topic_id:
-            raise TopicRecreatedError(topic.name)
-        selection = _selection(options, topic)
+        selection, leaders = options.selection(topic), self._node.leaders
+        once = StartFinder(leaders.call_once, options, topic.topic_id, image.offset)
+        retrying = once._replace(ask_leader=partial(leaders.call, timeout_s=START_TIMEOUT_S))
         partitions = sorted(selection or topic.partitions)
-        answers = await self._ask_leaders([_start_query(options, topic, index, image.offset) for index in partitions])
-        positions = {index: Position(answer.start, answer.last_epoch) for index, answer in answers.items()}
-        end_offsets = {index: answer.end for index, answer in answers.items()}
-        cursor = Cursor(topic.topic_id, not selection, positions)
-        return TopicReader(self._node, self.waits, topic, cursor, end_offsets, stops_at_end=options.stops_at_end)
+        starts: dict[int, PartitionStart] = {}
+        while missing := [index for index in partitions if index not in starts]:
+            async with self._start_slot(topic.name, max_queue_s):
+                failed = await self._try_partitions(once, missing, starts)
+            if failed is not None:
+                # The wait for a leader takes no slot.
+                starts[failed] = await retrying.find_start(failed)
+        starts = {index: starts[index] for index in partitions}
+        return TopicReader(self._node, self.waits, options, topic, starts, reads_whole_topic=not selection)
 
-    async def _ask_leaders(self, queries: Sequence[GetOffsetRange]) -> dict[int, LeaderAnswer]:
-        answers: list[LeaderAnswer] = []
-        for first in range(0, len(queries), CALLBACKS_PER_ROUND):
+    @asynccontextmanager
+    async def _start_slot(self, topic: str, max_queue_s: float) -> AsyncIterator[None]:
+        slots = self._start_slots.setdefault(topic, asyncio.Semaphore(STARTS_PER_TOPIC))
+        try:
+            async with asyncio.timeout(max_queue_s):
+                await slots.acquire()
+        except TimeoutError:
+            raise TooManyStartsError(
+                f"other readers of {topic} have been starting at this node for {max_queue_s:.3g} s: try again later"
+            ) from None
+        try:
+            yield
+        finally:
+            slots.release()
+
+    async def _try_partitions(
+        self, finder: StartFinder, partitions: Sequence[int], starts: dict[int, PartitionStart]
+    ) -> int | None:
+        """Add to `starts`, until a partition must be tried again. Returns that partition."""
+
+        async def try_partition(index: int) -> None:
+            try:
+                starts[index] = await finder.find_start(index)
+            except OttlaError as error:
+                if not error.retriable:
+                    raise
+
+        for first in range(0, len(partitions), CALLBACKS_PER_ROUND):
             await self.steps.acquire()
-            answers += await run_to_their_ends(
-                self._node.leaders.call(query, START_TIMEOUT_S)
-                for query in queries[first : first + CALLBACKS_PER_ROUND]
-            )
-        return {query.partition: answer for query, answer in zip(queries, answers, strict=True)}
-
-
-def _selection(options: ReadOptions, topic: TopicImage) -> frozenset[int]:
-    """Return the selected partitions, or none for the whole topic. Raises InvalidRequestError, UnknownTopicError."""
-    selection, cursor = options.partitions, options.cursor
-    if cursor is not None and not cursor.is_whole_topic:
-        if others := selection - cursor.positions.keys():
-            raise InvalidRequestError(
-                f"the cursor has no position for partition {min(others)}: read it in another call"
-            )
-        selection = selection or frozenset(cursor.positions)
-    check_partition_count(topic.name, selection or topic.partitions)
-    for index in sorted({*selection, *options.offsets}):
-        if index not in topic.partitions:
-            raise UnknownTopicError(
-                f"{topic.name} has no partition {index}: use a number from 0 to {len(topic.partitions) - 1}"
-            )
-        if selection and index not in selection:
-            raise InvalidRequestError(
-                f"start_offsets has partition {index}, which is not selected: add it to partitions"
-            )
-    return selection
-
-
-def _start_query(options: ReadOptions, topic: TopicImage, partition: int, metadata_offset: int) -> GetOffsetRange:
-    offset, last_epoch = options.offsets.get(partition, options.start), -1
-    if options.cursor is not None:
-        # A partition that the cursor lacks was added later.
-        offset, last_epoch = options.cursor.positions.get(partition, Position(0))
-    start = ReadStart(offset, options.timestamp_ms, Continuation(topic.topic_id, last_epoch), metadata_offset)
-    return GetOffsetRange(topic.name, partition, read_start=start)
+            indexes = partitions[first : first + CALLBACKS_PER_ROUND]
+            await run_to_their_ends(map(try_partition, indexes))
+            if failed := [index for index in indexes if index not in starts]:
+                return failed[0]
+        return None

@@ -7,13 +7,15 @@ Each partition is in one of these states:
 - *waiting*: it is at its end, or has no leader. `RecordWaits` makes it ready again, and the others continue meanwhile.
 - *done*: it has caught up, and the client wants no more.
 
-The cursor moves only in `advance_cursor`, so open batches can be dropped at any time. It must never pass a record that
-the caller has not seen: each read names the topic id and the last leader epoch, and the replica checks both.
+Reading batches does not move the cursor, so they can be dropped at any time. The cursor must never pass a record that
+the caller has not seen: each read names the topic id and the last leader epoch, and the replica checks both. The only
+exception is a deleted record that the client wants to skip, and `skipped_partitions` then reports it.
 """
 
 import asyncio
 import copy
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
+from functools import partial
 
 from ottla.cluster.messaging.consumers.batch_read import WAIT_MS, BatchRead
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
@@ -21,12 +23,14 @@ from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.log_continuity import Continuation, TopicRecreatedError
 from ottla.cluster.messaging.consumers.lost_records import LostRecordsError, confirmed_loss
 from ottla.cluster.messaging.consumers.partition_leader_client import ReadBatches
-from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX, Cursor, Position
+from ottla.cluster.messaging.reading.cursor import Cursor, Position
 from ottla.cluster.messaging.reading.open_batches import SHARED_BYTES_MAX, OpenBatches
+from ottla.cluster.messaging.reading.read_options import ReadOptions, check_partition_count
 from ottla.cluster.messaging.reading.record_waits import RecordWaits
+from ottla.cluster.messaging.reading.start_positions import PartitionStart, StartFinder
 from ottla.cluster.peers.rpc import ATTEMPT_S
-from ottla.errors import OttlaError
-from ottla.kraft.metadata.errors import InvalidRequestError, Refusal, UnknownTopicError
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.kraft.metadata.image import TopicImage
 
 
@@ -37,21 +41,28 @@ class TopicReader:
         self,
         dependencies: ConsumerDependencies,
         waits: RecordWaits,
+        options: ReadOptions,
         topic: TopicImage,
-        cursor: Cursor,
-        end_offsets: Mapping[int, int],
+        starts: Mapping[int, PartitionStart],
         *,
-        stops_at_end: bool,
+        reads_whole_topic: bool,
     ) -> None:
-        """The reader has caught up at `end_offsets`. With `stops_at_end`, it reads no further."""
+        """`starts` has the partitions to read. The reader has caught up at their end offsets."""
         self._node = dependencies
         self._waits = waits
+        self._options = options
         self._topic = topic
-        self._stops_at_end = stops_at_end
-        self.cursor = cursor
-        self._end_offsets = {index: end for index, end in end_offsets.items() if cursor.positions[index].offset < end}
+        self._stops_at_end = options.stops_at_end
+        self._follows_new_partitions = reads_whole_topic and not options.stops_at_end
+        # The client's cursor keeps the positions of the partitions that this call does not read.
+        earlier = options.cursor or Cursor(topic.topic_id, reads_whole_topic, {})
+        positions = earlier.positions | {index: start.position for index, start in starts.items()}
+        self.cursor = Cursor(topic.topic_id, earlier.is_whole_topic, positions)
+        self.skipped_partitions = [index for index, start in starts.items() if start.has_skipped]
+        """Where the cursor has passed deleted records. The caller sends this with the cursor, and empties it."""
+        self._end_offsets = {index: end for index, (position, end, _) in starts.items() if position.offset < end}
         """Of the partitions that have not caught up."""
-        self._ready = dict.fromkeys(self._end_offsets if stops_at_end else cursor.positions)
+        self._ready = dict.fromkeys(self._end_offsets if options.stops_at_end else starts)
         self._waiting: dict[int, ReadBatches] = {}
         self._failed: set[int] = set()
         """The partitions whose latest read has failed."""
@@ -91,7 +102,9 @@ class TopicReader:
             if topic.partitions[index].unclean_epoch != self._topic.partitions[index].unclean_epoch:
                 # The log may never reach the old end offset again.
                 raise NotServingError(f"{topic.name}-{index} had an unclean election: call again with the last cursor")
-        if self.cursor.is_whole_topic and not self._stops_at_end:
+        if self._options.key_partition_only:
+            self._options.key_partition(topic, self.cursor)
+        if self._follows_new_partitions:
             check_partition_count(topic.name, topic.partitions)
             for index in range(len(self._topic.partitions), len(topic.partitions)):
                 self.cursor.positions[index] = Position(0)
@@ -118,6 +131,9 @@ class TopicReader:
         try:
             fetched = await BatchRead(self._node, query).fetch_batches(ATTEMPT_S)
         except OttlaError as error:
+            if self._may_skip(error.code):
+                await self._skip_deleted(partition)
+                return
             if not error.retriable or partition in self._failed:
                 self.check_topic()
                 raise
@@ -128,10 +144,32 @@ class TopicReader:
         self._failed.discard(partition)
         if not len(fetched.batches):
             self._wait_for_records(partition)
-        elif self._stops_at_end:
-            self.batches = OpenBatches(fetched, query.offset, min(fetched.next_offset, self._end_offsets[partition]))
-        else:
-            self.batches = OpenBatches(fetched, query.offset, fetched.next_offset)
+            return
+        end_offset = (
+            min(fetched.next_offset, self._end_offsets[partition]) if self._stops_at_end else fetched.next_offset
+        )
+        self.batches = OpenBatches(fetched, query.offset, end_offset, self._options.key)
+
+    def _may_skip(self, code: int) -> bool:
+        return self._options.skips_deleted and code == ErrorCode.OFFSET_OUT_OF_RANGE
+
+    async def _skip_deleted(self, partition: int) -> None:
+        ask_leader = partial(self._node.leaders.call, timeout_s=ATTEMPT_S)
+        finder = StartFinder(ask_leader, self._options, self.cursor.topic_id, self._node.metadata_view.image.offset)
+        start = await finder.check_or_skip(partition, self.cursor.positions[partition])
+        if start.has_skipped:
+            self.skipped_partitions.append(partition)
+        self._move_cursor(partition, start.position)
+        if not self._is_done(partition):
+            self._ready[partition] = None
+
+    def _move_cursor(self, partition: int, position: Position) -> None:
+        self.cursor.positions[partition] = position
+        if partition in self._end_offsets and position.offset >= self._end_offsets[partition]:
+            del self._end_offsets[partition]
+
+    def _is_done(self, partition: int) -> bool:
+        return self._stops_at_end and partition not in self._end_offsets
 
     def advance_cursor(self, count: int) -> None:
         """Move past `count` decoded records. If there were none, move past the markers and gaps after the last one."""
@@ -141,13 +179,11 @@ class TopicReader:
         partition = batches.partition
         offset = batches.records[count - 1].offset + 1 if count else batches.end_offset
         batches.records = batches.records[count:]
-        self.cursor.positions[partition] = Position(offset, batches.epochs.epoch_at(offset - 1))
-        if partition in self._end_offsets and offset >= self._end_offsets[partition]:
-            del self._end_offsets[partition]
+        self._move_cursor(partition, Position(offset, batches.epochs.epoch_at(offset - 1)))
         if offset < batches.end_offset:
             return
         self.batches = None
-        if self._stops_at_end and partition not in self._end_offsets:
+        if self._is_done(partition):
             return
         if batches.is_last:
             self._wait_for_records(partition)
@@ -181,14 +217,7 @@ class TopicReader:
         del self._waiting[partition]
         self._ready[partition] = None
         self._shared = self._shared or shared
-        self._refusal = self._refusal or refusal
+        # If records were deleted, the next read gets the same error, and skips them.
+        if refusal is not None and not self._may_skip(refusal.code):
+            self._refusal = self._refusal or refusal
         self.changed.set()
-
-
-def check_partition_count(topic: str, partitions: Collection[int]) -> None:
-    """Raise InvalidRequestError if a cursor cannot hold these partitions."""
-    if len(partitions) > PARTITIONS_MAX:
-        raise InvalidRequestError(
-            f"this call would read {len(partitions)} partitions of {topic}, and the maximum is {PARTITIONS_MAX}: "
-            "select some with `partitions`, and read the others in further calls"
-        )

@@ -1,5 +1,6 @@
 """Keeps the latest value of each key, and prints all after a change. Arguments: ADDRESSES TOPIC DELETE_RETENTION_MS."""
 
+import random
 import sys
 import threading
 import time
@@ -18,6 +19,7 @@ class Cache:
         self.values: dict[bytes, bytes] = {}
         self.cursor = ""
         self.is_ready = False
+        self.backoff_s = 0.0
         # The cache has no key that was deleted before this time. The wall clock also runs while the machine sleeps.
         self.synced_s = time.time()
 
@@ -45,6 +47,7 @@ def follow(client: MessagingServiceStub, topic: str, cache: Cache, delete_retent
             else:
                 cache.values.pop(item.record.key, None)  # a tombstone
         cache.cursor = response.cursor
+        cache.backoff_s = 0.0
         if response.caught_up:
             cache.is_ready = True
             cache.synced_s = began_s
@@ -65,3 +68,6 @@ while True:
         elif error.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.DATA_LOSS):
             sys.exit(error.details())
         nodes.fail_over(error)
+        # A growing, random pause keeps many instances from starting together again and again.
+        time.sleep(random.uniform(0, cache.backoff_s))
+        cache.backoff_s = min(2 * cache.backoff_s + 0.5, 5)

@@ -80,8 +80,12 @@ class ReadWorkloadConsumer(ReadClient):
         now = self._recorder.now
         start, seconds = now(), self._rng.choice(CALL_SECONDS)
         records, caught_up_after, reason = list[Polled](), -1, ""
+        request = pb.ReadRequest(cursor=self._cursor)
+        if self._cursor and not seconds:
+            # The next call must continue in the other partitions, too. A longer call would look like their downtime.
+            request.partitions.append(self._rng.randrange(self._setup.partitions))
         try:
-            async with aclosing(self.read_responses(pb.ReadRequest(cursor=self._cursor))) as responses:
+            async with aclosing(self.read_responses(request)) as responses:
                 async for response in responses:
                     self._cursor, values = response.cursor, polled_values(response.records)
                     records += values

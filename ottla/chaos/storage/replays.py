@@ -9,8 +9,11 @@ from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.reading import OutOfRangeError, ReadClient
 from ottla.chaos.storage.written_topics import Entry, WrittenTopic
 from ottla.client.errors import ClientError
+from ottla.cluster.messaging.reading.cursor import parse_cursor
 from ottla.errors import ErrorCode
 from ottla.v1 import messaging_pb2 as pb
+
+TAIL_MAX = 30
 
 
 @dataclass
@@ -18,13 +21,16 @@ class _Replay:
     """One Read call."""
 
     start: int
+    key: bytes | None = None
+    deleted: set[int] = field(default_factory=set)
+    """The offsets that the call has reported as skipped."""
     records: list[tuple[int, Entry]] = field(default_factory=list)
     end_min: int = 0
     """If the call has caught up, the number of records that were acknowledged before it."""
 
     @property
     def next_offset(self) -> int:
-        return self.records[-1][0] + 1 if self.records else self.start
+        return max(self.records[-1][0] + 1 if self.records else self.start, max(self.deleted, default=-1) + 1)
 
 
 class ReplayClient(ReadClient):
@@ -35,46 +41,73 @@ class ReplayClient(ReadClient):
         self._topic = topic
         self._rng = random.Random(self._setup.seed)
         self._cursors: list[tuple[str, int]] = []
-        """Each with the offset after the last record that was received."""
+        """Each with the offset after the last record that was received or skipped."""
         self._replays: list[_Replay] = []
 
     async def replay_once(self) -> str:
-        """Read from a random cursor or offset to the end. Returns "", or what is wrong with a refusal."""
+        """Read from a random cursor, offset or tail to the end. Returns "", or what is wrong with its positions."""
         topic, acknowledged = self._topic, len(self._topic.records)
-        cursor, start = "", self._rng.randint(0, acknowledged)
-        if self._cursors and self._rng.getrandbits(2):
-            cursor, start = self._rng.choice(self._cursors)
-        request = pb.ReadRequest(cursor=cursor, start_offsets={0: start}, stop_when_caught_up=True)
-        self._replays.append(replay := _Replay(start))
+        request, start = self._random_request()
+        self._replays.append(replay := _Replay(start, request.key if request.key_partition_only else None))
         # Faults cause the other errors.
         with suppress(ClientError):
             try:
-                await self._read_to_end(request, replay)
+                if problem := await self._read_to_end(request, replay):
+                    return problem
                 replay.end_min = acknowledged
             except OutOfRangeError as error:
-                if error.reason != ErrorCode.OFFSET_OUT_OF_RANGE.name or replay.next_offset >= topic.start_max:
-                    return f"Read refused offset {replay.next_offset} of {topic.name}, which must be kept: {error}"
+                is_deleted = error.reason == ErrorCode.OFFSET_OUT_OF_RANGE.name and replay.next_offset < topic.start_max
+                if request.skip_deleted or not is_deleted:
+                    return f"Read refused offset {replay.next_offset} of {topic.name}, which it must serve: {error}"
         return ""
 
-    async def _read_to_end(self, request: pb.ReadRequest, replay: _Replay) -> None:
+    def _random_request(self) -> tuple[pb.ReadRequest, int]:
+        """Return a request, and the lowest offset at which it may start."""
+        rng, records = self._rng, self._topic.records
+        request = pb.ReadRequest(stop_when_caught_up=True, skip_deleted=rng.random() < 0.5)
+        if records and rng.random() < 0.25:
+            request.key, request.key_partition_only = rng.choice(records).entry[0] or b"", True
+        if rng.random() < 0.25:
+            request.tail = rng.randint(0, TAIL_MAX)
+            return request, max(len(records) - request.tail, 0)
+        start = request.start_offsets[0] = rng.randint(0, len(records))
+        if self._cursors and rng.getrandbits(2):
+            request.cursor, start = rng.choice(self._cursors)
+        return request, start
+
+    async def _read_to_end(self, request: pb.ReadRequest, replay: _Replay) -> str:
+        topic, is_tail_start = self._topic, request.HasField("tail")
         async with aclosing(self.read_responses(request)) as responses:
             async for response in responses:
-                for record in (each.record for each in response.records):
+                offset = parse_cursor(response.cursor).positions[0].offset
+                if is_tail_start:
+                    # One more record may be on its way.
+                    if not replay.start <= offset <= max(len(topic.records) + 1 - request.tail, topic.start_max):
+                        return f"the last {request.tail} records of {topic.name} do not start at offset {offset}"
+                    replay.start, is_tail_start = offset, False
+                if response.skipped_partitions:
+                    if offset > topic.start_max:
+                        return f"Read skipped to offset {offset} of {topic.name}, but {topic.start_max} must be kept"
+                    replay.deleted.update(range(replay.next_offset, offset))
+                for record in (received.record for received in response.records):
                     value = record.value if record.HasField("value") else None
                     replay.records.append((record.offset, (record.key, value)))
-                self._cursors.append((response.cursor, replay.next_offset))
+                if replay.key is None:
+                    self._cursors.append((response.cursor, replay.next_offset))
                 if response.caught_up:
-                    return
+                    break
+        return ""
 
     def problems(self) -> Iterator[str]:
-        """Compare all calls with what was written. Retention excuses no gap, because it must end the call."""
+        """Compare all calls with what was written. Retention excuses only the gaps that a call has reported."""
         written = {offset: record.entry for offset, record in enumerate(self._topic.records)}
-        required = set(written)
+        retained = set(written)
         if "cleanup.policy" in self._topic.config:
             latest = {key: offset for offset, (key, _) in written.items()}
-            required = {offset for offset in latest.values() if written[offset][1] is not None}
+            retained = {offset for offset in latest.values() if written[offset][1] is not None}
         for replay in self._replays:
             call, last = f"Read from offset {replay.start} of {self._topic.name}", replay.start - 1
+            required = {offset for offset in retained - replay.deleted if replay.key in (None, written[offset][0])}
             for offset, entry in replay.records:
                 if offset <= last:
                     yield f"{call} returned offset {offset} after {last}"

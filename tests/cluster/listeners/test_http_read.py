@@ -27,7 +27,7 @@ from tests.support.http_calls import HELLO, Client, Publisher, serve_with
 from tests.support.timeouts import LIMIT_S
 
 SHOP = "https://shop.example"
-FIRST_EVENT = b'id: c1\ndata: {"cursor":"c1","records":[],"caughtUp":false}\n\n'
+FIRST_EVENT = b'id: c1\ndata: {"cursor":"c1","records":[],"caughtUp":false,"skippedPartitions":[]}\n\n'
 RETRY = b'retry: 1000\n: {"code":"unavailable"'
 
 

@@ -25,6 +25,11 @@ FETCH = """async ([url, headers]) => {
     response.body.pipeThrough(new TextDecoderStream()).pipeTo(sink);
     return response.status;
 }"""
+# Playwright keeps all pages visible.
+SET_HIDDEN = """(value) => {
+    Object.defineProperty(document, "hidden", {value, configurable: true});
+    document.dispatchEvent(new Event("visibilitychange"));
+}"""
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +54,7 @@ def test_the_page_shows_each_record_once_across_restarts(page: Page, origin: str
         html = (EXAMPLES / "browser/index.html").read_text("utf-8")
         (tmp_path / "index.html").write_text(html.replace("127.0.0.1:19391", cluster.node(1).http), "utf-8")
         page.goto(origin.replace("localhost", "127.0.0.1"))
-        expect(status).to_contain_text("Refused")
+        expect(status).to_contain_text("http.allowed.origins")
         page.goto(origin)
         with Producer(cluster.bootstrap) as producer:
             for step, fault in enumerate((None, cluster.stop, cluster.kill)):
@@ -60,6 +65,16 @@ def test_the_page_shows_each_record_once_across_restarts(page: Page, origin: str
                 producer.send_and_wait("orders", b"<b>%d" % step, key=b"apple")
                 expect(status).to_have_text("Live")
                 expect(page.get_by_role("listitem")).to_have_text([f"apple <b>{n}" for n in range(step + 1)])
+            page.route("**/Read?*", lambda route: route.fulfill(status=502), times=1)
+            page.evaluate(SET_HIDDEN, True)
+            expect(status).to_have_text("Paused")
+            producer.send_and_wait("orders", b"<b>3", key=b"apple")
+            page.evaluate(SET_HIDDEN, False)
+            expect(page.get_by_role("listitem")).to_have_text([f"apple <b>{n}" for n in range(4)])
+            cluster.pause(1)
+            expect(status).to_have_text("Reconnecting")
+            cluster.resume(1)
+            expect(status).to_have_text("Live")
         with Admin(cluster.bootstrap) as admin:
             admin.delete_topic("orders")
         expect(status).to_contain_text("orders")

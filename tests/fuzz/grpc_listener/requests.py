@@ -22,7 +22,7 @@ ALTERNATIVES: Mapping[str, tuple[tuple[str, ...], ...]] = {
     "PartitionProduce": (("batches",), ("batches",), ("records",), ("records", "sequence")),
     "ReadRequest": (
         *((), ("start",), ("start_time",), ("start_offsets",), ("partitions",), ("cursor",), ("key",), ("key_text",)),
-        ("keepalive_ms", "max_response_bytes"),
+        *(("keepalive_ms", "max_response_bytes"), ("tail",), ("key_text", "key_partition_only")),
     ),
     "NewTopic": (("partitions", "replication_factor"), ("assignments",)),
 }

@@ -15,15 +15,21 @@ from pathlib import Path
 from subprocess import PIPE
 from typing import Any
 
+import grpc
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
 from ottla import Admin
+from ottla.errors import ErrorCode
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.records.stream import decode_batches
 from ottla.v1 import admin_pb2
+from ottla.v1 import messaging_pb2 as pb
+from ottla.v1.admin_pb2_grpc import AdminServiceStub
+from ottla.v1.log_pb2 import Record
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.integration.operations.commands import ottla as command
 from tests.integration.upgrade.load import PARTITIONS
 from tests.kraft.metadata.kafka_defaults import TOPIC_DEFAULTS
@@ -227,3 +233,36 @@ def test_an_earlier_release_reads_the_settings_that_it_would_have_refused(old: P
     command(cluster, f"cluster raise-level {LATEST_METADATA_LEVEL}")
     command(cluster, "topics alter created --config max.message.bytes=20971520")
     assert asyncio.run(_size_limit(cluster.bootstrap, "created")) == "20971520"
+
+
+def test_a_new_node_serves_its_calls_with_a_leader_of_the_previous_release(old: Program, nodes: MixedNodes) -> None:
+    for node_id, program in ((1, CURRENT), (2, old), (3, old)):
+        nodes.start(node_id, program)
+    nodes.wait_until_healthy()
+    with (
+        grpc.insecure_channel(nodes.cluster.node(1).grpc, [("grpc.enable_http_proxy", 0)]) as new_node,
+        grpc.insecure_channel(nodes.cluster.node(2).grpc, [("grpc.enable_http_proxy", 0)]) as leader,
+    ):
+        admin, client = AdminServiceStub(new_node), MessagingServiceStub(new_node)
+        topic = admin_pb2.NewTopic(name="orders", assignments=[admin_pb2.ReplicaAssignment(broker_ids=[2, 3])])
+        admin.CreateTopics(admin_pb2.CreateTopicsRequest(topics=[topic]), timeout=LIMIT_S)
+        records = [Record(key_text="k", value_text=value) for value in "abcd"]
+        client.Publish(pb.PublishRequest(topic="orders", records=records), timeout=LIMIT_S)
+
+        deletion = admin_pb2.DeleteRecordsRequest(
+            partitions=[admin_pb2.RecordsToDelete(topic="orders", before_offset=1)]
+        )
+        (refused,) = admin.DeleteRecords(deletion, timeout=LIMIT_S).partitions
+        assert refused.error.code == ErrorCode.NOT_LEADER_OR_FOLLOWER.value
+        (deleted,) = AdminServiceStub(leader).DeleteRecords(deletion, timeout=LIMIT_S).partitions
+        assert deleted.log_start_offset == 1
+
+        reads: list[tuple[dict[str, Any], str]] = [
+            ({"tail": 2}, "cd"),
+            ({"tail": 9, "key_text": "k", "key_partition_only": True}, "bcd"),
+            ({"start_offsets": {0: 0}, "skip_deleted": True}, "bcd"),
+        ]
+        for fields, values in reads:
+            request = pb.ReadRequest(topic="orders", text=True, stop_when_caught_up=True, **fields)
+            responses = client.Read(request, timeout=LIMIT_S)
+            assert "".join(item.record.value_text for response in responses for item in response.records) == values

@@ -32,6 +32,10 @@ class Reader:
     def values(self) -> list[str]:
         return [received.record.value_text for response in self.responses for received in response.records]
 
+    @property
+    def skips(self) -> list[int]:
+        return [partition for response in self.responses for partition in response.skipped_partitions]
+
     async def read_until(self, condition: Callable[[], object], within_s: float = 60) -> "Reader":
         async with asyncio.timeout(within_s):
             while not condition():

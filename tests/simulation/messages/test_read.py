@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 from unittest.mock import patch
 
@@ -16,16 +16,21 @@ from ottla.cluster.messaging.consumers import batch_unpacker
 from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.partition_leader_client import LeaderAnswer, PartitionLeaderClient, ReadBatches
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.security.audit.events import AuditEvent
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
-from ottla.cluster.services.send_budget import SendBudget
-from ottla.errors import OttlaError
+from ottla.cluster.services.send_budget import SendBudget, UnreadResponsesError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.compression import Compression
+from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder, decode_records
+from ottla.v1 import admin_pb2
 from ottla.v1 import messaging_pb2 as pb
+from ottla.v1.admin_pb2_grpc import AdminServiceStub
 from ottla.v1.log_pb2 import Record
 from tests.cluster.security.authorization.secured import allow, deny
 from tests.simulation.brokers import TOPIC, connect_clients
@@ -60,6 +65,15 @@ class Cluster(SimCluster):
         records = [Record(value_text=value, **fields) for value in values]
         await stub_of(self, node).Publish(pb.PublishRequest(topic=TOPIC, partition=partition, records=records))
 
+    async def delete_records(self, node: int, *offsets: int) -> list[tuple[str, int]]:
+        """Delete before an offset of each partition, and return the errors and the new start offsets."""
+        request = admin_pb2.DeleteRecordsRequest()
+        for partition, offset in enumerate(offsets):
+            request.partitions.add(topic=TOPIC, partition=partition, before_offset=offset)
+        stub: Any = AdminServiceStub(SimChannels(self).open(self.address(node)))
+        results = (await stub.DeleteRecords(request)).partitions
+        return [(ErrorCode(result.error.code).name, result.log_start_offset) for result in results]
+
 
 @asynccontextmanager
 async def running(replicas: int = 2, **settings: Any) -> AsyncIterator[Cluster]:
@@ -90,13 +104,17 @@ async def test_a_reader_starts_where_it_asks_to(node: int) -> None:
             ({"start_offsets": {0: 1}}, "bcx"),
             ({"start_offsets": {0: 1}, "start": pb.START_POSITION_LATEST}, "bc"),
             ({"partitions": [1]}, "x"),
+            ({"tail": 0}, ""),
+            ({"tail": 2}, "bcx"),
+            ({"tail": 1, "start": pb.START_POSITION_LATEST}, "cx"),
+            ({"tail": 1, "start_offsets": {0: 0}}, "abcx"),
             ({"key_text": "k"}, "c"),
             ({"key": b""}, ""),
         ]
         for fields, values in starts:
             reader = await snapshot(cluster, node, **fields)
             assert ("".join(reader.values), len(reader.responses[0].records)) == (values, 0), fields
-            assert (await snapshot(cluster, node, cursor=reader.cursor)).values == [], fields
+            assert (await snapshot(cluster, node, cursor=reader.cursor, tail=9)).values == [], fields
 
 
 @pytest.mark.parametrize(("size", "decodings"), [(3000, 1), (4090, 3)])
@@ -182,8 +200,156 @@ async def test_deleted_records_and_a_new_topic_end_the_call(node: int) -> None:
         assert await reader.end(1) == f"NOT_FOUND: the topic {TOPIC} was deleted"
         await cluster.create()
         await cluster.publish("c", "d", "e")
-        status = await Reader(cluster, node, cursor=reader.cursor).end()
+        status = await Reader(cluster, node, cursor=reader.cursor, skip_deleted=True).end()
         assert status.startswith(f"OUT_OF_RANGE: the topic {TOPIC} was deleted and created again")
+
+
+@ANY_NODE
+async def test_a_reader_skips_deleted_records_on_request_and_is_told_once(node: int) -> None:
+    async with running() as cluster:
+        await cluster.publish("old", partition=1)
+        cursor = (await snapshot(cluster, node)).cursor
+        await cluster.publish("deleted", "a")
+        await cluster.publish("b", partition=1)
+        await cluster.admin.delete_records(TOPIC, 0, 1)
+        reader = await snapshot(cluster, node, cursor=cursor, skip_deleted=True)
+        assert (reader.values, reader.skips, [*reader.responses[0].skipped_partitions]) == (["a", "b"], [0], [0])
+        resumed = await snapshot(cluster, node, cursor=reader.responses[0].cursor, skip_deleted=True)
+        assert (resumed.values, resumed.skips) == (["a", "b"], [])
+        tail = await snapshot(cluster, node, tail=2)
+        assert (tail.values, tail.skips) == (["a", "old", "b"], [])
+
+
+@pytest.mark.parametrize("stops", [False, True])
+@ANY_NODE
+async def test_a_slow_reader_skips_the_records_that_are_deleted_during_its_call(node: int, stops: bool) -> None:
+    async with running() as cluster:
+        for letter in "abcde":
+            await cluster.publish(letter * 30_000)
+        await cluster.admin.alter_client_quotas({"user": None}, set_={"consumer_byte_rate": 5_000})
+        reader = Reader(cluster, node, skip_deleted=True, stop_when_caught_up=stops)
+        await reader.read_until(lambda: reader.values)
+        await cluster.admin.delete_records(TOPIC, 0, 5 if stops else 4)
+        await reader.catch_up()
+        # The second record was on its way.
+        assert ("".join(value[0] for value in reader.values), reader.skips) == ("ab" if stops else "abe", [0])
+
+
+async def test_a_waiting_reader_skips_deleted_records() -> None:
+    async with transaction_cluster() as cluster, Admin(connect_clients(cluster)) as admin:
+        producer = await RawProducer(cluster, is_v2=True).init()
+        await producer.send("deleted")
+        readers = [Reader(cluster, node, skip_deleted=True, keepalive_ms=1000) for node in (1, 2, 3)]
+        for reader in readers:
+            await reader.read_until(lambda: len(reader.responses) == 2)  # noqa: B023 - it is called at once
+        await admin.delete_records(TOPIC, 0, 1)
+        await producer.send("kept")
+        await producer.end(commit=True)
+        for reader in readers:
+            assert ((await reader.read_value("kept", 10)).values, reader.skips) == (["kept"], [0])
+
+
+async def test_a_call_for_some_partitions_keeps_the_other_positions() -> None:
+    async with running() as cluster:
+        await cluster.publish("old")
+        for selection in ([], [0, 1]):
+            cursor = (await snapshot(cluster, OTHER, partitions=selection)).cursor
+            await cluster.publish("a")
+            await cluster.publish("b", partition=1)
+            narrow = await snapshot(cluster, OTHER, cursor=cursor, partitions=[1])
+            assert narrow.values == ["b"]
+            assert (await snapshot(cluster, OTHER, cursor=narrow.cursor, partitions=selection)).values == ["a"]
+
+
+async def test_a_reader_of_a_keys_partition_ends_when_the_key_moves() -> None:
+    stays, moves = (
+        next(key for key in map(str, range(100)) if [partition_for_key(key.encode(), n) for n in (2, 3)] == partitions)
+        for partitions in ([0, 0], [0, 1])
+    )
+    async with running() as cluster:
+        readers, cursors = {}, {}
+        for key in (stays, moves):
+            await cluster.publish("chosen", key_text=key)
+            await cluster.publish("elsewhere", key_text=key, partition=1)
+            readers[key] = await Reader(cluster, OTHER, key_text=key, key_partition_only=True).catch_up()
+            assert readers[key].values == ["chosen"]
+            # A node of release 0.3.0 returns the second kind.
+            cursors[key] = readers[key].cursor, (await snapshot(cluster, OTHER, key_text=key)).cursor
+        await cluster.admin.create_partitions(TOPIC, 3)
+        await cluster.publish("new", key_text=stays)
+        await readers[stays].read_value("new")
+        moved = f"OUT_OF_RANGE: the key now belongs to {TOPIC}-1"
+        assert (await readers[moves].end(1)).startswith(moved)
+        for cursor in cursors[moves]:
+            reader = Reader(cluster, LEADER, key_text=moves, key_partition_only=True, cursor=cursor)
+            assert (await reader.end()).startswith(moved)
+        for cursor in cursors[stays]:
+            resumed = await snapshot(cluster, LEADER, key_text=stays, key_partition_only=True, cursor=cursor)
+            assert resumed.values == ["new"]
+
+
+async def test_a_scan_for_a_key_decodes_only_the_batches_that_may_have_it() -> None:
+    async with running() as cluster:
+        for key in ("account-70", "account-7", "account-"):
+            await cluster.publish(*[key] * 120, key_text=key)
+        with patch.object(batch_unpacker, "decode_records", wraps=decode_records) as decode:
+            assert (await snapshot(cluster, OTHER, key_text="account-7")).values == ["account-7"] * 120
+        assert decode.call_count == 1
+
+
+async def test_readers_that_start_together_are_served_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    handle_rpc, processor = PartitionLeaderClient.handle_rpc, asyncio.Lock()
+
+    async def take_turns(client: PartitionLeaderClient, query: Any) -> LeaderAnswer:
+        async with processor:
+            await asyncio.sleep(0.005)
+        return await handle_rpc(client, query)
+
+    async with running() as cluster:
+        await cluster.admin.create_topic("wide", partitions=32, replication_factor=3)
+        await snapshot(cluster, OTHER, topic="wide")
+        monkeypatch.setattr(PartitionLeaderClient, "handle_rpc", take_turns)
+        readers = [Reader(cluster, OTHER, topic="wide", keepalive_ms=1000, stop_when_caught_up=True) for _ in range(50)]
+        ends = await asyncio.gather(*(reader.end(within_s=3) for reader in readers))
+        assert 4 < ends.count("OK") < 50
+        assert all(end == "OK" or end.startswith("UNAVAILABLE: other readers of wide") for end in ends)
+
+
+async def test_starts_that_wait_for_a_leader_hold_up_no_others() -> None:
+    async with running(replicas=1) as cluster:
+        await cluster.publish("a")
+        await cluster.kill(OTHER)
+        await until(
+            lambda: cluster.broker(LEADER).image.topics_by_name[TOPIC].partitions[1].leader < 0, 30, "no leader"
+        )
+        waiting = [Reader(cluster, LEADER) for _ in range(20)]
+        await Reader(cluster, LEADER, partitions=[0]).read_value("a", within_s=0.5)
+        await cluster.start(OTHER)
+        for reader in waiting:
+            await reader.read_value("a", within_s=10)
+
+
+async def test_any_node_deletes_records_and_reports_each_partition() -> None:
+    async with running() as cluster:
+        await cluster.publish("a", "b")
+        events: list[AuditEvent] = []
+        cluster.broker(LEADER).delete_records.on_audit_event.add(events.append)
+        assert await cluster.delete_records(OTHER, 1, 5) == [("NONE", 1), ("OFFSET_OUT_OF_RANGE", -1)]
+        assert await cluster.delete_records(FOLLOWER, 2, 5) == [("NONE", 2), ("OFFSET_OUT_OF_RANGE", -1)]
+        assert [event.principal for event in events] == [ANYBODY.principal] * 2
+
+
+async def test_a_caller_without_the_right_deletes_records_at_no_node() -> None:
+    async with running(authorizer_class_name="standard") as cluster:
+        rights = [allow(Operation.ALL, ResourceKind.TOPIC, TOPIC, "User:*")]
+        rights.append(deny(Operation.DELETE, ResourceKind.TOPIC, TOPIC, "User:*"))
+        await cluster.broker(OTHER).acls.create_acls(THIS_BROKER, rights, 5)
+        await cluster.publish("a")
+        assert await cluster.delete_records(OTHER, 1) == [("TOPIC_AUTHORIZATION_FAILED", -1)]
+        # The forwarding node may have older ACLs.
+        with patch.object(cluster.broker(OTHER).authorizer, "authorize"):
+            assert await cluster.delete_records(OTHER, 1) == [("TOPIC_AUTHORIZATION_FAILED", -1)]
+        assert (await snapshot(cluster, OTHER)).values == ["a"]
 
 
 async def test_a_truncated_log_ends_the_call_even_after_it_has_grown_again() -> None:
@@ -198,7 +364,7 @@ async def test_a_truncated_log_ends_the_call_even_after_it_has_grown_again() -> 
         assert "truncated below offset 2" in await reader.end()
         await cluster.publish("b", "c")
         for node in (FOLLOWER, OTHER):
-            status = await Reader(cluster, node, cursor=reader.cursor).end()
+            status = await Reader(cluster, node, cursor=reader.cursor, skip_deleted=node == OTHER).end()
             assert status.startswith(f"OUT_OF_RANGE: {TOPIC}-0 was truncated below offset 2")
             assert (await snapshot(cluster, node, cursor=intact.cursor)).values == ["b", "c"]
 
@@ -271,6 +437,10 @@ async def test_mistakes_are_named() -> None:
             ({"start_offsets": {0: 3}}, f"OUT_OF_RANGE: {TOPIC}-0 ends at 2"),
             ({"start_time": {"seconds": cluster.wall_ms()}}, "not milliseconds"),
             ({"start_time": {}, "start": pb.START_POSITION_LATEST}, "both start and start_time"),
+            ({"tail": -1}, "tail is -1"),
+            ({"tail": 1, "start": pb.START_POSITION_EARLIEST}, "omit start and start_time"),
+            ({"key_partition_only": True}, "set a key, and no partitions"),
+            ({"key_partition_only": True, "key_text": "k", "partitions": [0]}, "set a key, and no partitions"),
             ({"cursor": "12"}, "is not a cursor"),
             ({"key": bytes(20_000)}, "the maximum for Read"),
             ({"keepalive_ms": 5}, "keepalive_ms is 5"),
@@ -313,10 +483,10 @@ async def test_idle_readers_share_their_waits_and_leave_nothing_behind() -> None
         await cluster.publish("a")
         for reader in readers:
             await reader.read_value("a")
-        assert len(reads.waits) == 2
+        assert (len(reads.waits), reads.open_readers) == (2, 4)
         for reader in readers:
             reader.call.cancel()
-        await until(lambda: not reads.waits and not reads._readers, 1, "the end of all waits")
+        await until(lambda: not reads.waits and not reads.open_readers, 1, "the end of all waits")
 
 
 async def test_clients_that_do_not_read_hold_little_memory_and_delay_nobody() -> None:
@@ -335,16 +505,21 @@ async def test_clients_that_do_not_read_hold_little_memory_and_delay_nobody() ->
             if response.records:
                 await asyncio.Event().wait()
 
+        async def serve_slow_client() -> None:
+            with suppress(UnreadResponsesError):
+                await handler.serve(ANYBODY, request, budget.reserve("", 1), never_read)
+
         async def read(response: pb.ReadResponse) -> None:
             counts.append(len(response.records))
 
-        slow = [
-            tasks.create_task(handler.serve(ANYBODY, request, budget.reserve("", 1), never_read)) for _ in range(50)
-        ]
+        slow = [tasks.create_task(serve_slow_client()) for _ in range(50)]
         await until(budget.exhausted.is_set, 1, "a full budget")
         async with asyncio.timeout(1):
             await handler.serve(ANYBODY, request, budget.reserve("", 2), read)
         assert sum(counts) == 101
+        with pytest.raises(UnreadResponsesError):
+            async with asyncio.timeout(10):
+                await handler.serve(ANYBODY, request, budget.reserve("", 1), read)
         assert budget.held_bytes < 8 << 20
         for task in slow:
             task.cancel()

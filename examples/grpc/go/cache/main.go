@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"math/rand/v2"
 	"os"
 	"time"
 
@@ -22,10 +23,11 @@ var errBehind = errors.New("more than delete.retention.ms behind")
 
 // cache holds the values of a topic up to a cursor.
 type cache struct {
-	values map[string][]byte
-	cursor string
-	ready  bool
-	synced time.Time // the cache has no key that was deleted before this time
+	values  map[string][]byte
+	cursor  string
+	ready   bool
+	backoff time.Duration
+	synced  time.Time // the cache has no key that was deleted before this time
 }
 
 func newCache() *cache {
@@ -62,6 +64,7 @@ func (c *cache) follow(ctx context.Context, client pb.MessagingServiceClient, to
 			}
 		}
 		c.cursor = response.Cursor
+		c.backoff = 0
 		if response.CaughtUp {
 			c.ready, c.synced = true, began
 		}
@@ -90,5 +93,8 @@ func main() {
 		} else if code == codes.ResourceExhausted || code == codes.DataLoss || !cluster.FailOver(err) {
 			log.Fatal(err)
 		}
+		// A growing, random pause keeps many instances from starting together again and again.
+		time.Sleep(rand.N(c.backoff + 1))
+		c.backoff = min(2*c.backoff+500*time.Millisecond, 5*time.Second)
 	}
 }

@@ -23,7 +23,8 @@ from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.consumers.record_too_large import exceeds_response
 from ottla.cluster.messaging.reading.cursor import CURSOR_BYTES_MAX, parse_cursor
 from ottla.cluster.messaging.reading.open_batches import OpenBatches
-from ottla.cluster.messaging.reading.read_service import ReadOptions, ReadService
+from ottla.cluster.messaging.reading.read_options import ReadOptions
+from ottla.cluster.messaging.reading.read_service import ReadService
 from ottla.cluster.messaging.reading.topic_reader import TopicReader
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
@@ -31,7 +32,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.quota_buckets import ClientQuotas
-from ottla.cluster.services.send_budget import Reservation
+from ottla.cluster.services.send_budget import Reservation, UnreadResponsesError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.records.placeholders import placeholder_reason
@@ -45,6 +46,8 @@ RECORD_OVERHEAD = 10
 """What a response adds to each record at most: its partition and its length."""
 ROOM_CHECK_S = 0.05
 """While unread responses fill the listener's budget, a reader looks for room this often."""
+ROOM_TIMEOUT_S = 5.0
+"""Then its call ends. Behind a proxy, the unread responses may be those of other clients, which never read them."""
 
 WriteResponse = Callable[[pb.ReadResponse], Awaitable[None]]
 
@@ -80,7 +83,7 @@ class GrpcRead:
         options = _options(request)
         try:
             await self.check_rights(caller, request.topic)
-            async with self._streams.slot("Read"), self.service.open_reader(options) as reader:
+            async with self._streams.slot("Read"), self.service.open_reader(options, _keepalive_s(request)) as reader:
                 with reservation:
                     await _ReadSession(self, caller, request, reader, reservation).send_responses(write)
         except ControllerUnavailableError as error:
@@ -105,12 +108,14 @@ class _ReadSession:
         self._reader = reader
         self._reservation = reservation
         self._throttle = CallThrottle(handler.quotas, caller, CONSUMER_BYTE_RATE)
-        self._key = request.key if request.HasField("key") else request.key_text.encode() or None
+        self._key = _key_of(request)
         self._max_bytes = min(request.max_response_bytes or DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
-        self._keepalive_s = KEEPALIVE_FRACTION * (request.keepalive_ms or KEEPALIVE_MS_MAX) / 1000
+        self._keepalive_s = _keepalive_s(request)
         self._now_s = asyncio.get_running_loop().time
         self._prepaid_bytes = 0
         """What the quota has counted for the open batches, and their responses have not used up."""
+        self._blocked_since_s: float | None = None
+        """Since when the reader has had work, but no room for a response."""
 
     async def send_responses(self, write: WriteResponse) -> None:
         """Confirm the start, and then send records and keepalives."""
@@ -118,7 +123,7 @@ class _ReadSession:
         response, keepalive_due_s = pb.ReadResponse(), self._now_s()
         while True:
             response.caught_up = reader.has_caught_up and not has_sent_caught_up
-            if response.records or response.caught_up or self._now_s() >= keepalive_due_s:
+            if response.records or response.caught_up or reader.skipped_partitions or self._now_s() >= keepalive_due_s:
                 await self._complete(response)
                 await write(response)
                 if response.caught_up and self._request.stop_when_caught_up:
@@ -136,12 +141,18 @@ class _ReadSession:
                 await self._add_next_records(response)
 
     def _pause_s(self) -> float:
-        """Return how long there is nothing to do, unless the reader changes. A reader with open batches never waits."""
+        """Return how long there is nothing to do, unless the reader changes. A reader with open batches never waits.
+
+        Raises UnreadResponsesError.
+        """
         if self._reader.batches is not None:
             return 0.0
         if not self._reader.has_work:
             return self._keepalive_s
         if not self._reservation.room_bytes:
+            self._blocked_since_s = self._blocked_since_s or self._now_s()
+            if self._now_s() - self._blocked_since_s > ROOM_TIMEOUT_S:
+                raise UnreadResponsesError
             return ROOM_CHECK_S
         return 0.0 if self._handler.quotas.is_empty else min(self._throttle.longest_wait()[0], PAUSE_MAX_S)
 
@@ -174,6 +185,8 @@ class _ReadSession:
             else:
                 # The client does not read its other responses, and decompressed batches can be far above READ_BYTES.
                 reader.drop_batches()
+                return
+        self._blocked_since_s = None
 
     def _put_records(self, response: pb.ReadResponse, batches: OpenBatches) -> int:
         """Add the decoded records that match and fit, and return how many were added or filtered out."""
@@ -197,6 +210,9 @@ class _ReadSession:
         """Add the cursor to a response, check it, and count it."""
         topic = self._request.topic
         response.cursor = self._reader.cursor.to_text()
+        if skipped := self._reader.skipped_partitions:
+            response.skipped_partitions.extend(skipped)
+            skipped.clear()
         size = response.ByteSize()
         self._reservation.resize(self._held_bytes() + size)
         await self._handler.check_rights(self._caller, topic)
@@ -230,15 +246,41 @@ def _options(request: pb.ReadRequest) -> ReadOptions:
         raise InvalidRequestError(f"max_response_bytes is {value}: use at least {RESPONSE_BYTES_MIN}, or omit it")
     if (value := min(request.start_offsets.values(), default=0)) < 0:
         raise InvalidRequestError(f"start_offsets has the offset {value}: use `start` for the beginning or the end")
+    if request.key_partition_only and (_key_of(request) is None or request.partitions):
+        raise InvalidRequestError("key_partition_only chooses the partition by the key: set a key, and no partitions")
     start, timestamp_ms = _start(request)
-    cursor = parse_cursor(request.cursor) if request.cursor else None
-    partitions, offsets = frozenset(request.partitions), dict(request.start_offsets)
-    return ReadOptions(request.topic, partitions, start, timestamp_ms, offsets, cursor, request.stop_when_caught_up)
+    return ReadOptions(
+        topic=request.topic,
+        partitions=frozenset(request.partitions),
+        start=start,
+        timestamp_ms=timestamp_ms,
+        tail=request.tail,
+        offsets=dict(request.start_offsets),
+        cursor=parse_cursor(request.cursor) if request.cursor else None,
+        key=_key_of(request),
+        key_partition_only=request.key_partition_only,
+        skips_deleted=request.skip_deleted,
+        stops_at_end=request.stop_when_caught_up,
+    )
+
+
+def _key_of(request: pb.ReadRequest) -> bytes | None:
+    return request.key if request.HasField("key") else request.key_text.encode() or None
+
+
+def _keepalive_s(request: pb.ReadRequest) -> float:
+    return KEEPALIVE_FRACTION * (request.keepalive_ms or KEEPALIVE_MS_MAX) / 1000
 
 
 def _start(request: pb.ReadRequest) -> tuple[OffsetQuery, int]:
     if request.start not in pb.StartPosition.values():
         raise InvalidRequestError(f"start is {request.start}, which this release does not support")
+    if request.HasField("tail"):
+        if request.tail < 0:
+            raise InvalidRequestError(f"tail is {request.tail}: use the number of records for each partition")
+        if request.start == pb.START_POSITION_EARLIEST or request.HasField("start_time"):
+            raise InvalidRequestError("tail counts back from the end of each partition: omit start and start_time")
+        return OffsetQuery.LATEST, -1
     if not request.HasField("start_time"):
         return OffsetQuery.LATEST if request.start == pb.START_POSITION_LATEST else OffsetQuery.EARLIEST, -1
     if request.start:
