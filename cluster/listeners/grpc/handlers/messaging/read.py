@@ -44,6 +44,8 @@ REQUEST_BYTES_MAX = 16 << 10
 RESPONSE_BYTES_MIN = 2 * CURSOR_BYTES_MAX
 RECORD_OVERHEAD = 10
 """What a response adds to each record at most: its partition and its length."""
+SCAN_PAUSE_S = 0.001
+"""Follows a large read whose records were mostly filtered out. Other readers pause while their responses are sent."""
 ROOM_CHECK_S = 0.05
 """While unread responses fill the listener's budget, a reader looks for room this often."""
 ROOM_TIMEOUT_S = 5.0
@@ -174,6 +176,8 @@ class _ReadSession:
     async def _read_and_decode(self, response: pb.ReadResponse) -> None:
         reader, quotas = self._reader, self._handler.quotas
         if reader.batches is None:
+            if self._prepaid_bytes > READ_BYTES // 2:
+                await asyncio.sleep(SCAN_PAUSE_S)
             self._reservation.resize(READ_BYTES)
             await reader.open_batches(max(quotas.limit_to_burst(self._caller, CONSUMER_BYTE_RATE, READ_BYTES), 1))
             self._prepaid_bytes = 0 if reader.batches is None else reader.batches.size
