@@ -1,8 +1,8 @@
 """Opens readers, and admits their starts in order.
 
 A start costs 0.3 ms for each partition. If hundreds of them advanced together, all would finish after their clients had
-given up. So a topic has only a few at a time, and the others wait in a queue. They leave it with an error while their
-clients still have most of their time: otherwise only starts that are about to be cancelled would reach its head.
+given up. So only a few large starts run at a time, and the others wait in a queue. They leave it with an error while
+their clients still have most of their time: otherwise only starts that are about to be cancelled would reach its head.
 """
 
 import asyncio
@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX
 from ottla.cluster.messaging.reading.read_options import ReadOptions
 from ottla.cluster.messaging.reading.record_waits import RecordWaits
 from ottla.cluster.messaging.reading.start_positions import PartitionStart, StartFinder
@@ -26,7 +27,8 @@ from ottla.kraft.metadata.image import MetadataImage
 
 START_TIMEOUT_S = 10.0
 """The start of a call waits this long for a leader."""
-STARTS_PER_TOPIC = 2
+STARTING_PARTITIONS_MAX = 2 * PARTITIONS_MAX
+"""The starts that advance together have this many partitions: two of the largest, or hundreds of small ones."""
 
 
 class TooManyStartsError(OttlaError):
@@ -44,8 +46,8 @@ class ReadService:
         self._node = dependencies
         self._registry = registry
         self._readers: dict[str, dict[TopicReader, None]] = {}
-        self._start_slots = WeakValueDictionary[str, asyncio.Semaphore]()
-        """By topic, so that a leader that hangs holds up no reader of another topic."""
+        self._start_slots = WeakValueDictionary[tuple[str, int], asyncio.Semaphore]()
+        """By topic and number of partitions, so a leader that hangs holds up no reader of another topic."""
         self.waits = RecordWaits(dependencies, registry)
         self.steps = RoundLimiter()
         """A reader takes a slot for each step, because one record can wake thousands of them."""
@@ -93,7 +95,7 @@ class ReadService:
         partitions = sorted(selection or topic.partitions)
         starts: dict[int, PartitionStart] = {}
         while missing := [index for index in partitions if index not in starts]:
-            async with self._start_slot(topic.name, max_queue_s):
+            async with self._start_slot(topic.name, len(partitions), max_queue_s):
                 failed = await self._try_partitions(once, missing, starts)
             if failed is not None:
                 # The wait for a leader takes no slot.
@@ -102,8 +104,10 @@ class ReadService:
         return TopicReader(self._node, self.waits, options, topic, starts, reads_whole_topic=not selection)
 
     @asynccontextmanager
-    async def _start_slot(self, topic: str, max_queue_s: float) -> AsyncIterator[None]:
-        slots = self._start_slots.setdefault(topic, asyncio.Semaphore(STARTS_PER_TOPIC))
+    async def _start_slot(self, topic: str, partitions: int, max_queue_s: float) -> AsyncIterator[None]:
+        slots = self._start_slots.setdefault(
+            (topic, partitions), asyncio.Semaphore(STARTING_PARTITIONS_MAX // partitions)
+        )
         try:
             async with asyncio.timeout(max_queue_s):
                 await slots.acquire()

@@ -15,6 +15,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.messaging.consumers import batch_unpacker
 from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.partition_leader_client import LeaderAnswer, PartitionLeaderClient, ReadBatches
+from ottla.cluster.messaging.reading import read_service
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.security.audit.events import AuditEvent
 from ottla.cluster.security.caller import THIS_BROKER
@@ -307,6 +308,7 @@ async def test_readers_that_start_together_are_served_in_turn(monkeypatch: pytes
 
     async with running() as cluster:
         await cluster.admin.create_topic("wide", partitions=32, replication_factor=3)
+        monkeypatch.setattr(read_service, "STARTING_PARTITIONS_MAX", 64)
         await snapshot(cluster, OTHER, topic="wide")
         monkeypatch.setattr(PartitionLeaderClient, "handle_rpc", take_turns)
         readers = [Reader(cluster, OTHER, topic="wide", keepalive_ms=1000, stop_when_caught_up=True) for _ in range(50)]
@@ -315,18 +317,19 @@ async def test_readers_that_start_together_are_served_in_turn(monkeypatch: pytes
         assert all(end == "OK" or end.startswith("UNAVAILABLE: other readers of wide") for end in ends)
 
 
-async def test_starts_that_wait_for_a_leader_hold_up_no_others() -> None:
+async def test_starts_that_wait_for_a_leader_hold_up_no_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(read_service, "STARTING_PARTITIONS_MAX", 2)
     async with running(replicas=1) as cluster:
         await cluster.publish("a")
         await cluster.kill(OTHER)
         await until(
             lambda: cluster.broker(LEADER).image.topics_by_name[TOPIC].partitions[1].leader < 0, 30, "no leader"
         )
-        waiting = [Reader(cluster, LEADER) for _ in range(20)]
+        waiting = [Reader(cluster, LEADER, partitions=[1]) for _ in range(20)]
+        firsts = asyncio.gather(*(reader.catch_up() for reader in waiting))
         await Reader(cluster, LEADER, partitions=[0]).read_value("a", within_s=0.5)
         await cluster.start(OTHER)
-        for reader in waiting:
-            await reader.read_value("a", within_s=10)
+        await firsts
 
 
 async def test_any_node_deletes_records_and_reports_each_partition() -> None:
