@@ -9,7 +9,7 @@ from enum import IntEnum
 
 
 class ErrorCode(IntEnum):
-    """Kafka's error codes."""
+    """Kafka's error codes, and from 1000 on Ottla's own."""
 
     UNKNOWN_SERVER_ERROR = -1
     NONE = 0
@@ -123,6 +123,9 @@ class ErrorCode(IntEnum):
     VOTER_NOT_FOUND = 127
     INVALID_REGULAR_EXPRESSION = 128
     SHARE_SESSION_LIMIT_REACHED = 133
+    # Only PublishConditional returns these, so no Kafka client gets one.
+    KEY_CONFLICT = 1000
+    CURSOR_TOO_OLD = 1001
 
 
 PUSHBACK_KEY = "grpc-retry-pushback-ms"

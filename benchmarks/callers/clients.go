@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"log"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/fruit/nodes"
@@ -24,6 +25,8 @@ func connect(address string) func() caller {
 	switch *api {
 	case "publish":
 		shared = unaryCaller(dial(address))
+	case "conditional":
+		shared = conditionalCaller(dial(address))
 	case "streams":
 		conn := dial(address)
 		return func() caller { return streamCaller(conn) }
@@ -59,6 +62,28 @@ func unaryCaller(conn *grpc.ClientConn) caller {
 	client := pb.NewMessagingServiceClient(conn)
 	return func(ctx context.Context, key []byte) error {
 		_, err := client.Publish(ctx, publishRequest(key))
+		return err
+	}
+}
+
+var cursor atomic.Value
+var reading sync.Once
+
+// conditionalCaller writes new keys. All callers take their cursor from one reader, which gets every record.
+func conditionalCaller(conn *grpc.ClientConn) caller {
+	client := pb.NewMessagingServiceClient(conn)
+	reading.Do(func() {
+		stream := must(client.Read(context.Background(), &pb.ReadRequest{Topic: *topic, Start: pb.StartPosition_START_POSITION_LATEST}))
+		cursor.Store(must(stream.Recv()).Cursor)
+		go func() {
+			for {
+				cursor.Store(must(stream.Recv()).Cursor)
+			}
+		}()
+	})
+	return func(ctx context.Context, _ []byte) error {
+		request := &pb.PublishConditionalRequest{Publish: publishRequest([]byte(rand.Text())), Cursor: cursor.Load().(string)}
+		_, err := client.PublishConditional(ctx, request)
 		return err
 	}
 }

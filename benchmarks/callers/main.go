@@ -22,7 +22,7 @@ import (
 )
 
 var (
-	api         = flag.String("api", "publish", "publish, streams, pipeline, batching, kafka, etcd or nats")
+	api         = flag.String("api", "publish", "publish, conditional, streams, pipeline, batching, kafka, etcd or nats")
 	addresses   = flag.String("addresses", "", "of the nodes, separated by commas")
 	topic       = flag.String("topic", "", "it must exist, except in NATS")
 	callers     = flag.Int("callers", 1, "each waits for a response before its next request")

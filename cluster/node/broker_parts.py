@@ -20,6 +20,7 @@ from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata_cache import MetadataCache
@@ -47,6 +48,7 @@ class BrokerParts(Protocol):
     fetch: FetchService
     offsets: OffsetService
     delete_records: DeleteRecordsService
+    quotas: ClientQuotas
     admin: AdminService
     groups: GroupService
     group_location: CoordinatorLocator

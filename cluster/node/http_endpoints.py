@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
+from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
@@ -107,6 +108,7 @@ class HttpEndpoints:
         calls = {
             "Publish": UnaryCall(publish.publish),
             "PublishAtomic": UnaryCall(atomic.publish),
+            "PublishConditional": UnaryCall(GrpcPublishConditional(publish, broker.messaging.conditional).publish),
             "Pull": UnaryCall(pull.pull, pull.undelivered),
             "Acknowledge": UnaryCall(pull.acknowledge),
         }

@@ -4,6 +4,8 @@ from ottla.cluster.clocks.cluster_clock import EarliestClock
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.messaging.conditional.conditional_leader import ConditionalLeader
+from ottla.cluster.messaging.conditional.conditional_service import ConditionalPublishService
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
@@ -22,6 +24,7 @@ from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.reading.read_service import ReadService
 from ottla.cluster.node.broker_parts import BrokerParts
 from ottla.cluster.node.transaction_services import TransactionServices
+from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.settings.cgroup_limits import memory_share
 from ottla.common.node_log import get_logger
 
@@ -40,6 +43,10 @@ class MessagingServices:
 
         self.leaders = PartitionLeaderClient(
             admin, partitions, broker.fetch, broker.offsets, broker.delete_records, rpc
+        )
+        conditional_leader = ConditionalLeader(broker.produce, self.leaders, authorizer, broker.quotas)
+        self.conditional = ConditionalPublishService(
+            conditional_leader, self.publish.rounds, rpc, PartitionLeaderLocator(admin)
         )
         dependencies = ConsumerDependencies(
             incarnation=broker.incarnation,

@@ -24,6 +24,7 @@ from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
+from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
@@ -390,9 +391,13 @@ def grpc_services(
         broker.advertised_metadata,
         broker.group_admin,
     )
+    publish = GrpcPublish(
+        broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease
+    )
     messaging = GrpcMessaging(
-        GrpcPublish(broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease),
+        publish,
         GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests, broker.lease),
+        GrpcPublishConditional(publish, broker.messaging.conditional),
         GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
         GrpcConsume(
             broker.messaging.deliveries,

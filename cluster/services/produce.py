@@ -166,9 +166,8 @@ class ProduceService:
             await self._verify(caller, requests, transaction, deadline_s)
         for request in requests:
             await self._wait_for_pending_log(caller, request, deadline_s)
-            validate = self._slow_validation(caller, request) if may_take_long(request.batches) else None
             try:
-                validated = None if validate is None else await run_in_cpu_thread(validate)
+                validated = await self._validate_in_thread(caller, request)
             except OttlaError as error:
                 produced = Produced(request.topic, request.partition)
                 if sequences := sequence_range(connection_id, request.topic, request.partition, request.batches):
@@ -178,6 +177,19 @@ class ProduceService:
                 results.append(self._append_to_partition(caller, request, acks, connection_id, transaction, validated))
             await yield_budget.pause()
         return results
+
+    async def prepare_append(self, caller: Caller, request: PartitionBatches) -> Callable[[], Produced]:
+        """Do the slow parts of an append with acks=all, and return a function that does the rest in one step.
+
+        Raises the errors of validation.
+        """
+        await self._wait_for_pending_log(caller, request, asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S)
+        validated = await self._validate_in_thread(caller, request)
+        return partial(self._append_to_partition, caller, request, ACKS_ALL, NO_CONNECTION, None, validated)
+
+    async def _validate_in_thread(self, caller: Caller, request: PartitionBatches) -> ValidatedBatches | None:
+        validate = self._slow_validation(caller, request) if may_take_long(request.batches) else None
+        return None if validate is None else await run_in_cpu_thread(validate)
 
     async def _verify(
         self, caller: Caller, requests: Sequence[PartitionBatches], transaction: ProducerTransaction, deadline_s: float

@@ -371,7 +371,7 @@ class ViolationObserved(HistoryEvent, frozen=True, tag="violation"):
 
     name: Literal[
         "crash", "invariant", "no-recovery", "no-failover", "app-check", "unrepaired", "wrong-read", "wrong-restore",
-        "judged-slow",
+        "judged-slow", "lost-update",
     ]  # fmt: skip
     text: str
 

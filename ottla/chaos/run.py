@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from ottla.chaos.apps.python_app import PythonApp
 from ottla.chaos.apps.service import ServiceUnderTest
 from ottla.chaos.clients.workload import WorkloadClients
+from ottla.chaos.counters.workload import CounterClients
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.failover import with_client_timeouts, with_downtime_limits
 from ottla.chaos.faults.kinds import KINDS
@@ -79,6 +80,7 @@ class ChaosRun:
         if scenario.transactions is not None:
             self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
         self._shares = ShareClients(scenario, target, topic, self.recorder) if scenario.shares else None
+        self._counters = CounterClients(scenario, target, topic, self.recorder) if scenario.counters else None
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
         self.observer.input_topic = scenario.service.topics[0] if scenario.service else ""
         self.observer.hosts = scenario.hosts if isinstance(target, OwnedTarget) else []
@@ -132,6 +134,8 @@ class ChaosRun:
             yield "no-failover"
         if self._storage.topics:
             yield "wrong-read"
+        if self._counters is not None:
+            yield "lost-update"
         if self._restores is not None:
             yield "wrong-restore"
         if any(isinstance(KINDS[fault.kind], DamageReplica) for fault in self._plan):
@@ -166,6 +170,8 @@ class ChaosRun:
             if self._transactions is not None:
                 await self._transactions.finish_transactions(tasks, self.scenario.guarantees.recovery_seconds)
             await self._storage.finish_storage(self.scenario.guarantees.recovery_seconds)
+            if self._counters is not None:
+                await self._counters.finish_counters(self.scenario.guarantees.recovery_seconds)
             await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
             if self._shares is not None:
                 await self._shares.finish_shares(self.scenario.guarantees.recovery_seconds)
@@ -198,6 +204,8 @@ class ChaosRun:
             self.observer.share_group = self._shares.group
             self.observer.share_keys = sorted(self._shares.coordinator_keys)
         self._storage.start_storage(tasks)
+        if self._counters is not None:
+            self._counters.start_counters(tasks)
 
     async def _inject_faults(self, tasks: asyncio.TaskGroup) -> None:
         target = self._target
@@ -223,6 +231,9 @@ class ChaosRun:
             self.observer.transaction_topics = [*self._transactions.topics.partition_counts]
         await self._storage.create_topics(replicas, config)
         self.observer.storage_topics = [*self._storage.topics]
+        if self._counters is not None:
+            await self._counters.create_topic(replicas, config)
+            self.observer.storage_topics.append(self._counters.topic)
         replicas, config = min(workload.replicas, replicas), config | workload.topic_config
         await self._target.admin.create_topic(self._topic, workload.partitions, replicas, config)
         self.observer.expects_topic = True
@@ -259,6 +270,8 @@ class ChaosRun:
             topics += self._transactions.topics.partition_counts
         if self._shares is not None:
             groups.append(self._shares.group)
+        if self._counters is not None:
+            topics.append(self._counters.topic)
         for delete, names in ((admin.delete_group, groups), (admin.delete_topic, topics)):
             for name in names:
                 try:

@@ -295,6 +295,16 @@ class ShareWorkload(_Section, frozen=True):
     """The weight of each action."""
 
 
+class CounterWorkload(_Section, frozen=True):
+    """Clients that increment the same counters with Read and PublishConditional."""
+
+    clients: Annotated[int, Meta(ge=1, le=100)] = 3
+    keys: Annotated[int, Meta(ge=1, le=10_000)] = 3
+    rate: Annotated[float, Meta(ge=0.05, le=1000)] = 5
+    """The most increments per second that each client attempts, on average."""
+    topic_config: dict[str, str] = {}
+
+
 class StorageWorkload(_Section, frozen=True):
     """Clients whose records are compacted, deleted, tiered and restored. Each knows what its topics must contain."""
 
@@ -425,6 +435,7 @@ class ChaosScenario(_Section, frozen=True):
     app: AppWorkload | None = None
     transactions: TransactionWorkload | None = None
     shares: ShareWorkload | None = None
+    counters: CounterWorkload | None = None
     storage: StorageWorkload | None = None
     simulator: SimulatorOptions | None = None
     faults: tuple[FaultRule, ...] = ()
@@ -487,6 +498,8 @@ class ChaosScenario(_Section, frozen=True):
         )
         if self.transactions is not None:
             records += self.seconds * self.transactions.rate * len(self.transactions.processors) * TRANSACTION_RECORDS
+        if self.counters is not None:
+            records += self.seconds * self.counters.rate * self.counters.clients
         if self.storage is not None:
             records += self.seconds * self.storage.rate * len(self.storage.topics)
         if records > RECORDS_MAX:

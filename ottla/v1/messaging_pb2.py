@@ -27,7 +27,7 @@ from ottla.v1 import common_pb2 as ottla_dot_v1_dot_common__pb2
 from ottla.v1 import log_pb2 as ottla_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18ottla/v1/messaging.proto\x12\x08ottla.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15ottla/v1/common.proto\x1a\x12ottla/v1/log.proto\"\xd9\x01\n\x0ePublishRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12!\n\x07records\x18\x02 \x03(\x0b\x32\x10.ottla.v1.Record\x12\x1d\n\nrequest_id\x18\x03 \x01(\tR\trequestId\x12\x16\n\tpartition\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12.\n\ndeliver_at\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x10\n\x08\x64\x65lay_ms\x18\x06 \x01(\x05\x12\x0e\n\x06ttl_ms\x18\x07 \x01(\x03\x42\x0c\n\n_partition\"=\n\x0fPublishResponse\x12*\n\x07records\x18\x01 \x03(\x0b\x32\x19.ottla.v1.PublishedRecord\"4\n\x0fPublishedRecord\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x0e\n\x06offset\x18\x02 \x01(\x03\"b\n\x14PublishAtomicRequest\x12+\n\tpublishes\x18\x01 \x03(\x0b\x32\x18.ottla.v1.PublishRequest\x12\x1d\n\nrequest_id\x18\x02 \x01(\tR\trequestId\"E\n\x15PublishAtomicResponse\x12,\n\tpublished\x18\x01 \x03(\x0b\x32\x19.ottla.v1.PublishResponse\"A\n\x14StreamPublishRequest\x12)\n\x07publish\x18\x01 \x01(\x0b\x32\x18.ottla.v1.PublishRequest\"E\n\x15StreamPublishResponse\x12,\n\tpublished\x18\x01 \x01(\x0b\x32\x19.ottla.v1.PublishResponse\"\xe4\x03\n\x0bReadRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x03(\x05\x12&\n\x05start\x18\x03 \x01(\x0e\x32\x17.ottla.v1.StartPosition\x12.\n\nstart_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12>\n\rstart_offsets\x18\x05 \x03(\x0b\x32\'.ottla.v1.ReadRequest.StartOffsetsEntry\x12\x0e\n\x06\x63ursor\x18\x06 \x01(\t\x12\x10\n\x03key\x18\x07 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x08key_text\x18\x08 \x01(\t\x12\x1b\n\x13stop_when_caught_up\x18\t \x01(\x08\x12\x0c\n\x04text\x18\n \x01(\x08\x12\x1a\n\x12max_response_bytes\x18\x0b \x01(\x05\x12\x14\n\x0ckeepalive_ms\x18\x0c \x01(\x05\x12\x11\n\x04tail\x18\r \x01(\x05H\x01\x88\x01\x01\x12\x14\n\x0cskip_deleted\x18\x0e \x01(\x08\x12\x1a\n\x12key_partition_only\x18\x0f \x01(\x08\x1a\x33\n\x11StartOffsetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x05\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\x42\x06\n\x04_keyB\x07\n\x05_tail\"y\n\x0cReadResponse\x12*\n\x07records\x18\x01 \x03(\x0b\x32\x19.ottla.v1.PartitionRecord\x12\x0e\n\x06\x63ursor\x18\x02 \x01(\t\x12\x11\n\tcaught_up\x18\x03 \x01(\x08\x12\x1a\n\x12skipped_partitions\x18\x04 \x03(\x05\"F\n\x0fPartitionRecord\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12 \n\x06record\x18\x02 \x01(\x0b\x32\x10.ottla.v1.Record\"\x8e\x04\n\x0cSubscription\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x15\n\rtopic_pattern\x18\x03 \x01(\t\x12&\n\x05start\x18\x04 \x01(\x0e\x32\x17.ottla.v1.StartPosition\x12&\n\x05order\x18\x05 \x01(\x0e\x32\x17.ottla.v1.DeliveryOrder\x12\x1f\n\x17max_outstanding_records\x18\x06 \x01(\x05\x12\x1d\n\x15max_outstanding_bytes\x18\x07 \x01(\x03\x12\x1a\n\x12max_response_bytes\x18\x08 \x01(\x05\x12\x1f\n\x0binstance_id\x18\t \x01(\tR\ninstanceId\x12\x16\n\x0emax_deliveries\x18\n \x01(\x05\x12\x0c\n\x04text\x18\x0b \x01(\x08\x12\x18\n\x10show_assignments\x18\x0c \x01(\x08\x12:\n\npriorities\x18\r \x03(\x0b\x32&.ottla.v1.Subscription.PrioritiesEntry\x12\x1b\n\x13\x64\x65\x61\x64_letter_expired\x18\x0e \x01(\x08\x12\x14\n\x0ckeepalive_ms\x18\x0f \x01(\x05\x12\x19\n\x11max_processing_ms\x18\x10 \x01(\x05\x1a\x31\n\x0fPrioritiesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\"\x8a\x01\n\x0e\x43onsumeRequest\x12)\n\tsubscribe\x18\x01 \x01(\x0b\x32\x16.ottla.v1.Subscription\x12\x0b\n\x03\x61\x63k\x18\x02 \x03(\t\x12\x13\n\x0b\x61\x63k_through\x18\x03 \x03(\t\x12\x1c\n\x04nack\x18\x04 \x03(\x0b\x32\x0e.ottla.v1.Nack\x12\r\n\x05\x64rain\x18\x05 \x01(\x08\"?\n\x04Nack\x12\x15\n\x06\x61\x63k_id\x18\x01 \x01(\tR\x05\x61\x63kId\x12\x10\n\x08\x64\x65lay_ms\x18\x02 \x01(\x05\x12\x0e\n\x06reject\x18\x03 \x01(\x08\"}\n\x0eReceivedRecord\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12 \n\x06record\x18\x03 \x01(\x0b\x32\x10.ottla.v1.Record\x12\x15\n\x06\x61\x63k_id\x18\x04 \x01(\tR\x05\x61\x63kId\x12\x10\n\x08\x64\x65livery\x18\x05 \x01(\x05\"\x9a\x01\n\x0f\x43onsumeResponse\x12)\n\x07records\x18\x01 \x03(\x0b\x32\x18.ottla.v1.ReceivedRecord\x12\r\n\x05\x61\x63ked\x18\x02 \x03(\t\x12\x10\n\x08\x61\x63k_lost\x18\x03 \x03(\t\x12\x0f\n\x07leaving\x18\x04 \x01(\x08\x12*\n\x08\x61ssigned\x18\x05 \x03(\x0b\x32\x18.ottla.v1.TopicPartition\"\xa4\x02\n\x0bPullRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x13\n\x0bmax_records\x18\x03 \x01(\x05\x12\x13\n\x0bmax_wait_ms\x18\x04 \x01(\x05\x12\x17\n\x0f\x61\x63k_deadline_ms\x18\x05 \x01(\x05\x12\x0c\n\x04text\x18\x06 \x01(\x08\x12\x1a\n\x12max_response_bytes\x18\x07 \x01(\x05\x12\x39\n\npriorities\x18\x08 \x03(\x0b\x32%.ottla.v1.PullRequest.PrioritiesEntry\x12\x1b\n\x13\x64\x65\x61\x64_letter_expired\x18\t \x01(\x08\x1a\x31\n\x0fPrioritiesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\"9\n\x0cPullResponse\x12)\n\x07records\x18\x01 \x03(\x0b\x32\x18.ottla.v1.ReceivedRecord\"^\n\x12\x41\x63knowledgeRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0b\n\x03\x61\x63k\x18\x02 \x03(\t\x12\x1c\n\x04nack\x18\x03 \x03(\x0b\x32\x0e.ottla.v1.Nack\x12\x0e\n\x06\x65xtend\x18\x04 \x03(\t\"\'\n\x13\x41\x63knowledgeResponse\x12\x10\n\x08\x61\x63k_lost\x18\x01 \x03(\t*g\n\rStartPosition\x12\x1e\n\x1aSTART_POSITION_UNSPECIFIED\x10\x00\x12\x1b\n\x17START_POSITION_EARLIEST\x10\x01\x12\x19\n\x15START_POSITION_LATEST\x10\x02*M\n\rDeliveryOrder\x12\x1e\n\x1a\x44\x45LIVERY_ORDER_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x44\x45LIVERY_ORDER_PIPELINED\x10\x01\x32\xfa\x03\n\x10MessagingService\x12>\n\x07Publish\x12\x18.ottla.v1.PublishRequest\x1a\x19.ottla.v1.PublishResponse\x12P\n\rPublishAtomic\x12\x1e.ottla.v1.PublishAtomicRequest\x1a\x1f.ottla.v1.PublishAtomicResponse\x12T\n\rStreamPublish\x12\x1e.ottla.v1.StreamPublishRequest\x1a\x1f.ottla.v1.StreamPublishResponse(\x01\x30\x01\x12\x37\n\x04Read\x12\x15.ottla.v1.ReadRequest\x1a\x16.ottla.v1.ReadResponse0\x01\x12\x42\n\x07\x43onsume\x12\x18.ottla.v1.ConsumeRequest\x1a\x19.ottla.v1.ConsumeResponse(\x01\x30\x01\x12\x35\n\x04Pull\x12\x15.ottla.v1.PullRequest\x1a\x16.ottla.v1.PullResponse\x12J\n\x0b\x41\x63knowledge\x12\x1c.ottla.v1.AcknowledgeRequest\x1a\x1d.ottla.v1.AcknowledgeResponseB0\n\x0c\x64\x65v.ottla.v1P\x01Z\x1eottla.dev/gen/ottla/v1;ottlav1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18ottla/v1/messaging.proto\x12\x08ottla.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15ottla/v1/common.proto\x1a\x12ottla/v1/log.proto\"\xd9\x01\n\x0ePublishRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12!\n\x07records\x18\x02 \x03(\x0b\x32\x10.ottla.v1.Record\x12\x1d\n\nrequest_id\x18\x03 \x01(\tR\trequestId\x12\x16\n\tpartition\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12.\n\ndeliver_at\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x10\n\x08\x64\x65lay_ms\x18\x06 \x01(\x05\x12\x0e\n\x06ttl_ms\x18\x07 \x01(\x03\x42\x0c\n\n_partition\"=\n\x0fPublishResponse\x12*\n\x07records\x18\x01 \x03(\x0b\x32\x19.ottla.v1.PublishedRecord\"4\n\x0fPublishedRecord\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x0e\n\x06offset\x18\x02 \x01(\x03\"b\n\x14PublishAtomicRequest\x12+\n\tpublishes\x18\x01 \x03(\x0b\x32\x18.ottla.v1.PublishRequest\x12\x1d\n\nrequest_id\x18\x02 \x01(\tR\trequestId\"E\n\x15PublishAtomicResponse\x12,\n\tpublished\x18\x01 \x03(\x0b\x32\x19.ottla.v1.PublishResponse\"V\n\x19PublishConditionalRequest\x12)\n\x07publish\x18\x01 \x01(\x0b\x32\x18.ottla.v1.PublishRequest\x12\x0e\n\x06\x63ursor\x18\x02 \x01(\t\"J\n\x1aPublishConditionalResponse\x12,\n\tpublished\x18\x01 \x01(\x0b\x32\x19.ottla.v1.PublishResponse\"A\n\x14StreamPublishRequest\x12)\n\x07publish\x18\x01 \x01(\x0b\x32\x18.ottla.v1.PublishRequest\"E\n\x15StreamPublishResponse\x12,\n\tpublished\x18\x01 \x01(\x0b\x32\x19.ottla.v1.PublishResponse\"\xe4\x03\n\x0bReadRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x03(\x05\x12&\n\x05start\x18\x03 \x01(\x0e\x32\x17.ottla.v1.StartPosition\x12.\n\nstart_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12>\n\rstart_offsets\x18\x05 \x03(\x0b\x32\'.ottla.v1.ReadRequest.StartOffsetsEntry\x12\x0e\n\x06\x63ursor\x18\x06 \x01(\t\x12\x10\n\x03key\x18\x07 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x08key_text\x18\x08 \x01(\t\x12\x1b\n\x13stop_when_caught_up\x18\t \x01(\x08\x12\x0c\n\x04text\x18\n \x01(\x08\x12\x1a\n\x12max_response_bytes\x18\x0b \x01(\x05\x12\x14\n\x0ckeepalive_ms\x18\x0c \x01(\x05\x12\x11\n\x04tail\x18\r \x01(\x05H\x01\x88\x01\x01\x12\x14\n\x0cskip_deleted\x18\x0e \x01(\x08\x12\x1a\n\x12key_partition_only\x18\x0f \x01(\x08\x1a\x33\n\x11StartOffsetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x05\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\x42\x06\n\x04_keyB\x07\n\x05_tail\"y\n\x0cReadResponse\x12*\n\x07records\x18\x01 \x03(\x0b\x32\x19.ottla.v1.PartitionRecord\x12\x0e\n\x06\x63ursor\x18\x02 \x01(\t\x12\x11\n\tcaught_up\x18\x03 \x01(\x08\x12\x1a\n\x12skipped_partitions\x18\x04 \x03(\x05\"F\n\x0fPartitionRecord\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12 \n\x06record\x18\x02 \x01(\x0b\x32\x10.ottla.v1.Record\"\x8e\x04\n\x0cSubscription\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x15\n\rtopic_pattern\x18\x03 \x01(\t\x12&\n\x05start\x18\x04 \x01(\x0e\x32\x17.ottla.v1.StartPosition\x12&\n\x05order\x18\x05 \x01(\x0e\x32\x17.ottla.v1.DeliveryOrder\x12\x1f\n\x17max_outstanding_records\x18\x06 \x01(\x05\x12\x1d\n\x15max_outstanding_bytes\x18\x07 \x01(\x03\x12\x1a\n\x12max_response_bytes\x18\x08 \x01(\x05\x12\x1f\n\x0binstance_id\x18\t \x01(\tR\ninstanceId\x12\x16\n\x0emax_deliveries\x18\n \x01(\x05\x12\x0c\n\x04text\x18\x0b \x01(\x08\x12\x18\n\x10show_assignments\x18\x0c \x01(\x08\x12:\n\npriorities\x18\r \x03(\x0b\x32&.ottla.v1.Subscription.PrioritiesEntry\x12\x1b\n\x13\x64\x65\x61\x64_letter_expired\x18\x0e \x01(\x08\x12\x14\n\x0ckeepalive_ms\x18\x0f \x01(\x05\x12\x19\n\x11max_processing_ms\x18\x10 \x01(\x05\x1a\x31\n\x0fPrioritiesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\"\x8a\x01\n\x0e\x43onsumeRequest\x12)\n\tsubscribe\x18\x01 \x01(\x0b\x32\x16.ottla.v1.Subscription\x12\x0b\n\x03\x61\x63k\x18\x02 \x03(\t\x12\x13\n\x0b\x61\x63k_through\x18\x03 \x03(\t\x12\x1c\n\x04nack\x18\x04 \x03(\x0b\x32\x0e.ottla.v1.Nack\x12\r\n\x05\x64rain\x18\x05 \x01(\x08\"?\n\x04Nack\x12\x15\n\x06\x61\x63k_id\x18\x01 \x01(\tR\x05\x61\x63kId\x12\x10\n\x08\x64\x65lay_ms\x18\x02 \x01(\x05\x12\x0e\n\x06reject\x18\x03 \x01(\x08\"}\n\x0eReceivedRecord\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12 \n\x06record\x18\x03 \x01(\x0b\x32\x10.ottla.v1.Record\x12\x15\n\x06\x61\x63k_id\x18\x04 \x01(\tR\x05\x61\x63kId\x12\x10\n\x08\x64\x65livery\x18\x05 \x01(\x05\"\x9a\x01\n\x0f\x43onsumeResponse\x12)\n\x07records\x18\x01 \x03(\x0b\x32\x18.ottla.v1.ReceivedRecord\x12\r\n\x05\x61\x63ked\x18\x02 \x03(\t\x12\x10\n\x08\x61\x63k_lost\x18\x03 \x03(\t\x12\x0f\n\x07leaving\x18\x04 \x01(\x08\x12*\n\x08\x61ssigned\x18\x05 \x03(\x0b\x32\x18.ottla.v1.TopicPartition\"\xa4\x02\n\x0bPullRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0e\n\x06topics\x18\x02 \x03(\t\x12\x13\n\x0bmax_records\x18\x03 \x01(\x05\x12\x13\n\x0bmax_wait_ms\x18\x04 \x01(\x05\x12\x17\n\x0f\x61\x63k_deadline_ms\x18\x05 \x01(\x05\x12\x0c\n\x04text\x18\x06 \x01(\x08\x12\x1a\n\x12max_response_bytes\x18\x07 \x01(\x05\x12\x39\n\npriorities\x18\x08 \x03(\x0b\x32%.ottla.v1.PullRequest.PrioritiesEntry\x12\x1b\n\x13\x64\x65\x61\x64_letter_expired\x18\t \x01(\x08\x1a\x31\n\x0fPrioritiesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\"9\n\x0cPullResponse\x12)\n\x07records\x18\x01 \x03(\x0b\x32\x18.ottla.v1.ReceivedRecord\"^\n\x12\x41\x63knowledgeRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\x0b\n\x03\x61\x63k\x18\x02 \x03(\t\x12\x1c\n\x04nack\x18\x03 \x03(\x0b\x32\x0e.ottla.v1.Nack\x12\x0e\n\x06\x65xtend\x18\x04 \x03(\t\"\'\n\x13\x41\x63knowledgeResponse\x12\x10\n\x08\x61\x63k_lost\x18\x01 \x03(\t*g\n\rStartPosition\x12\x1e\n\x1aSTART_POSITION_UNSPECIFIED\x10\x00\x12\x1b\n\x17START_POSITION_EARLIEST\x10\x01\x12\x19\n\x15START_POSITION_LATEST\x10\x02*M\n\rDeliveryOrder\x12\x1e\n\x1a\x44\x45LIVERY_ORDER_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x44\x45LIVERY_ORDER_PIPELINED\x10\x01\x32\xdb\x04\n\x10MessagingService\x12>\n\x07Publish\x12\x18.ottla.v1.PublishRequest\x1a\x19.ottla.v1.PublishResponse\x12P\n\rPublishAtomic\x12\x1e.ottla.v1.PublishAtomicRequest\x1a\x1f.ottla.v1.PublishAtomicResponse\x12_\n\x12PublishConditional\x12#.ottla.v1.PublishConditionalRequest\x1a$.ottla.v1.PublishConditionalResponse\x12T\n\rStreamPublish\x12\x1e.ottla.v1.StreamPublishRequest\x1a\x1f.ottla.v1.StreamPublishResponse(\x01\x30\x01\x12\x37\n\x04Read\x12\x15.ottla.v1.ReadRequest\x1a\x16.ottla.v1.ReadResponse0\x01\x12\x42\n\x07\x43onsume\x12\x18.ottla.v1.ConsumeRequest\x1a\x19.ottla.v1.ConsumeResponse(\x01\x30\x01\x12\x35\n\x04Pull\x12\x15.ottla.v1.PullRequest\x1a\x16.ottla.v1.PullResponse\x12J\n\x0b\x41\x63knowledge\x12\x1c.ottla.v1.AcknowledgeRequest\x1a\x1d.ottla.v1.AcknowledgeResponseB0\n\x0c\x64\x65v.ottla.v1P\x01Z\x1eottla.dev/gen/ottla/v1;ottlav1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -41,10 +41,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SUBSCRIPTION_PRIORITIESENTRY']._serialized_options = b'8\001'
   _globals['_PULLREQUEST_PRIORITIESENTRY']._loaded_options = None
   _globals['_PULLREQUEST_PRIORITIESENTRY']._serialized_options = b'8\001'
-  _globals['_STARTPOSITION']._serialized_start=2952
-  _globals['_STARTPOSITION']._serialized_end=3055
-  _globals['_DELIVERYORDER']._serialized_start=3057
-  _globals['_DELIVERYORDER']._serialized_end=3134
+  _globals['_STARTPOSITION']._serialized_start=3116
+  _globals['_STARTPOSITION']._serialized_end=3219
+  _globals['_DELIVERYORDER']._serialized_start=3221
+  _globals['_DELIVERYORDER']._serialized_end=3298
   _globals['_PUBLISHREQUEST']._serialized_start=115
   _globals['_PUBLISHREQUEST']._serialized_end=332
   _globals['_PUBLISHRESPONSE']._serialized_start=334
@@ -55,40 +55,44 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PUBLISHATOMICREQUEST']._serialized_end=549
   _globals['_PUBLISHATOMICRESPONSE']._serialized_start=551
   _globals['_PUBLISHATOMICRESPONSE']._serialized_end=620
-  _globals['_STREAMPUBLISHREQUEST']._serialized_start=622
-  _globals['_STREAMPUBLISHREQUEST']._serialized_end=687
-  _globals['_STREAMPUBLISHRESPONSE']._serialized_start=689
-  _globals['_STREAMPUBLISHRESPONSE']._serialized_end=758
-  _globals['_READREQUEST']._serialized_start=761
-  _globals['_READREQUEST']._serialized_end=1245
-  _globals['_READREQUEST_STARTOFFSETSENTRY']._serialized_start=1177
-  _globals['_READREQUEST_STARTOFFSETSENTRY']._serialized_end=1228
-  _globals['_READRESPONSE']._serialized_start=1247
-  _globals['_READRESPONSE']._serialized_end=1368
-  _globals['_PARTITIONRECORD']._serialized_start=1370
-  _globals['_PARTITIONRECORD']._serialized_end=1440
-  _globals['_SUBSCRIPTION']._serialized_start=1443
-  _globals['_SUBSCRIPTION']._serialized_end=1969
-  _globals['_SUBSCRIPTION_PRIORITIESENTRY']._serialized_start=1920
-  _globals['_SUBSCRIPTION_PRIORITIESENTRY']._serialized_end=1969
-  _globals['_CONSUMEREQUEST']._serialized_start=1972
-  _globals['_CONSUMEREQUEST']._serialized_end=2110
-  _globals['_NACK']._serialized_start=2112
-  _globals['_NACK']._serialized_end=2175
-  _globals['_RECEIVEDRECORD']._serialized_start=2177
-  _globals['_RECEIVEDRECORD']._serialized_end=2302
-  _globals['_CONSUMERESPONSE']._serialized_start=2305
-  _globals['_CONSUMERESPONSE']._serialized_end=2459
-  _globals['_PULLREQUEST']._serialized_start=2462
-  _globals['_PULLREQUEST']._serialized_end=2754
-  _globals['_PULLREQUEST_PRIORITIESENTRY']._serialized_start=1920
-  _globals['_PULLREQUEST_PRIORITIESENTRY']._serialized_end=1969
-  _globals['_PULLRESPONSE']._serialized_start=2756
-  _globals['_PULLRESPONSE']._serialized_end=2813
-  _globals['_ACKNOWLEDGEREQUEST']._serialized_start=2815
-  _globals['_ACKNOWLEDGEREQUEST']._serialized_end=2909
-  _globals['_ACKNOWLEDGERESPONSE']._serialized_start=2911
-  _globals['_ACKNOWLEDGERESPONSE']._serialized_end=2950
-  _globals['_MESSAGINGSERVICE']._serialized_start=3137
-  _globals['_MESSAGINGSERVICE']._serialized_end=3643
+  _globals['_PUBLISHCONDITIONALREQUEST']._serialized_start=622
+  _globals['_PUBLISHCONDITIONALREQUEST']._serialized_end=708
+  _globals['_PUBLISHCONDITIONALRESPONSE']._serialized_start=710
+  _globals['_PUBLISHCONDITIONALRESPONSE']._serialized_end=784
+  _globals['_STREAMPUBLISHREQUEST']._serialized_start=786
+  _globals['_STREAMPUBLISHREQUEST']._serialized_end=851
+  _globals['_STREAMPUBLISHRESPONSE']._serialized_start=853
+  _globals['_STREAMPUBLISHRESPONSE']._serialized_end=922
+  _globals['_READREQUEST']._serialized_start=925
+  _globals['_READREQUEST']._serialized_end=1409
+  _globals['_READREQUEST_STARTOFFSETSENTRY']._serialized_start=1341
+  _globals['_READREQUEST_STARTOFFSETSENTRY']._serialized_end=1392
+  _globals['_READRESPONSE']._serialized_start=1411
+  _globals['_READRESPONSE']._serialized_end=1532
+  _globals['_PARTITIONRECORD']._serialized_start=1534
+  _globals['_PARTITIONRECORD']._serialized_end=1604
+  _globals['_SUBSCRIPTION']._serialized_start=1607
+  _globals['_SUBSCRIPTION']._serialized_end=2133
+  _globals['_SUBSCRIPTION_PRIORITIESENTRY']._serialized_start=2084
+  _globals['_SUBSCRIPTION_PRIORITIESENTRY']._serialized_end=2133
+  _globals['_CONSUMEREQUEST']._serialized_start=2136
+  _globals['_CONSUMEREQUEST']._serialized_end=2274
+  _globals['_NACK']._serialized_start=2276
+  _globals['_NACK']._serialized_end=2339
+  _globals['_RECEIVEDRECORD']._serialized_start=2341
+  _globals['_RECEIVEDRECORD']._serialized_end=2466
+  _globals['_CONSUMERESPONSE']._serialized_start=2469
+  _globals['_CONSUMERESPONSE']._serialized_end=2623
+  _globals['_PULLREQUEST']._serialized_start=2626
+  _globals['_PULLREQUEST']._serialized_end=2918
+  _globals['_PULLREQUEST_PRIORITIESENTRY']._serialized_start=2084
+  _globals['_PULLREQUEST_PRIORITIESENTRY']._serialized_end=2133
+  _globals['_PULLRESPONSE']._serialized_start=2920
+  _globals['_PULLRESPONSE']._serialized_end=2977
+  _globals['_ACKNOWLEDGEREQUEST']._serialized_start=2979
+  _globals['_ACKNOWLEDGEREQUEST']._serialized_end=3073
+  _globals['_ACKNOWLEDGERESPONSE']._serialized_start=3075
+  _globals['_ACKNOWLEDGERESPONSE']._serialized_end=3114
+  _globals['_MESSAGINGSERVICE']._serialized_start=3301
+  _globals['_MESSAGINGSERVICE']._serialized_end=3904
 # @@protoc_insertion_point(module_scope)

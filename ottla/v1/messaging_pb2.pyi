@@ -214,6 +214,52 @@ class PublishAtomicResponse(_message.Message):
 Global___PublishAtomicResponse: _TypeAlias = PublishAtomicResponse  # noqa: Y015
 
 @_typing.final
+class PublishConditionalRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PUBLISH_FIELD_NUMBER: _builtins.int
+    CURSOR_FIELD_NUMBER: _builtins.int
+    cursor: _builtins.str
+    """The cursor of the last response of Read that your decision has taken into account."""
+    @_builtins.property
+    def publish(self) -> Global___PublishRequest:
+        """It needs a request id, and cannot have a delay. All records need keys, and must go to the same partition."""
+
+    def __init__(
+        self,
+        *,
+        publish: Global___PublishRequest | None = ...,
+        cursor: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["publish", b"publish"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursor", b"cursor", "publish", b"publish"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PublishConditionalRequest: _TypeAlias = PublishConditionalRequest  # noqa: Y015
+
+@_typing.final
+class PublishConditionalResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PUBLISHED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def published(self) -> Global___PublishResponse: ...
+    def __init__(
+        self,
+        *,
+        published: Global___PublishResponse | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["published", b"published"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["published", b"published"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PublishConditionalResponse: _TypeAlias = PublishConditionalResponse  # noqa: Y015
+
+@_typing.final
 class StreamPublishRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -46,6 +46,11 @@ class MessagingServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicResponse.FromString,
                 _registered_method=True)
+        self.PublishConditional = channel.unary_unary(
+                '/ottla.v1.MessagingService/PublishConditional',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.PublishConditionalRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishConditionalResponse.FromString,
+                _registered_method=True)
         self.StreamPublish = channel.stream_stream(
                 '/ottla.v1.MessagingService/StreamPublish',
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.StreamPublishRequest.SerializeToString,
@@ -90,6 +95,17 @@ class MessagingServiceServicer(object):
     def PublishAtomic(self, request, context):
         """Publishes to several topics and partitions in one transaction. If it commits, all records become visible to
         consumers, but not at the same instant in all partitions. Otherwise none does.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PublishConditional(self, request, context):
+        """Appends records only if their partition has no record with any of their keys at or after the cursor's position.
+        Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt of this
+        request is or will be stored: catch up with Read, decide again, and send a new request. FAILED_PRECONDITION means
+        that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After these two, an earlier attempt
+        may have been stored. The caller needs the rights to write and to read the topic.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -148,6 +164,11 @@ def add_MessagingServiceServicer_to_server(servicer, server):
                     servicer.PublishAtomic,
                     request_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicResponse.SerializeToString,
+            ),
+            'PublishConditional': grpc.unary_unary_rpc_method_handler(
+                    servicer.PublishConditional,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishConditionalRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.PublishConditionalResponse.SerializeToString,
             ),
             'StreamPublish': grpc.stream_stream_rpc_method_handler(
                     servicer.StreamPublish,
@@ -231,6 +252,33 @@ class MessagingService(object):
             '/ottla.v1.MessagingService/PublishAtomic',
             ottla_dot_v1_dot_messaging__pb2.PublishAtomicRequest.SerializeToString,
             ottla_dot_v1_dot_messaging__pb2.PublishAtomicResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PublishConditional(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.MessagingService/PublishConditional',
+            ottla_dot_v1_dot_messaging__pb2.PublishConditionalRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.PublishConditionalResponse.FromString,
             options,
             channel_credentials,
             insecure,

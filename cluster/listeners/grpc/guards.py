@@ -39,6 +39,13 @@ async def one_topic(access: RequestAccess, request: Any, handler: CallHandler) -
     return await handler(request)
 
 
+async def conditional(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Check the rights to write and to read, because a conflict reveals which keys a topic has."""
+    access.require(TOPIC, request.publish.topic)
+    access.as_request("Read").require(TOPIC, request.publish.topic)
+    return await handler(request)
+
+
 async def pull_group(
     access: RequestAccess, request: messaging_pb2.PullRequest | messaging_pb2.AcknowledgeRequest, handler: CallHandler
 ) -> Any:

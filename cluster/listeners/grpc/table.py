@@ -90,6 +90,7 @@ _ROWS = (
     # MessagingService
     Method("Publish", guards.one_topic, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
     Method("PublishAtomic", guards.all_topics, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
+    Method("PublishConditional", guards.conditional, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
     Method("StreamPublish", PER_MESSAGE, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER),
     # The handler of Read applies the consumer quota, because that also counts the records which it filters out.
     Method("Read", PER_MESSAGE, Queue.NONE, limits=Limits.BY_HANDLER),

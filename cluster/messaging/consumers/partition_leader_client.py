@@ -169,7 +169,7 @@ class PartitionLeaderClient:
 
     async def _read(self, query: ReadBatches) -> LeaderAnswer:
         if query.continuation is not None:
-            await self._require_continuity(query.topic, query.partition, query.offset, query.continuation)
+            await self.require_continuity(query.topic, query.partition, query.offset, query.continuation)
         request = FetchPosition(query.topic, query.partition, query.offset, -1, query.max_bytes)
         (fetched,) = await self._fetch.fetch(
             THIS_BROKER,
@@ -182,13 +182,13 @@ class PartitionLeaderClient:
         )
         if query.continuation is not None:
             # The log may have changed while the fetch waited.
-            await self._require_continuity(query.topic, query.partition, query.offset, query.continuation)
+            await self.require_continuity(query.topic, query.partition, query.offset, query.continuation)
         _check(fetched.error)
         return LeaderAnswer(
             bytes(fetched.batches), fetched.next_offset, end=fetched.last_stable_offset, checks_continuity=True
         )
 
-    async def _require_continuity(self, topic: str, index: int, offset: int, continuation: Continuation) -> Partition:
+    async def require_continuity(self, topic: str, index: int, offset: int, continuation: Continuation) -> Partition:
         """Return the partition if a reader can continue. Raises DiscontinuityError only as the confirmed leader."""
         partition = self._led_partition(topic, index)
         if find_discontinuity(partition, offset, continuation) is None:
@@ -223,7 +223,7 @@ class PartitionLeaderClient:
             first = await self._offsets.find(THIS_BROKER, topic, index, offset, start.timestamp_ms, isolation)
             _check(first.error)
             offset = first.offset if first.offset >= 0 else end.offset
-        partition = await self._require_continuity(topic, index, offset, start.continuation)
+        partition = await self.require_continuity(topic, index, offset, start.continuation)
         last_epoch = epoch_before(partition, offset) if offset <= partition.high_watermark else -1
         return LeaderAnswer(start=offset, end=end.offset, last_epoch=last_epoch, checks_continuity=True)
 

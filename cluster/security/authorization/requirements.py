@@ -63,6 +63,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "StreamProduce": _PRODUCE,
     "Publish": _WRITE,
     "PublishAtomic": _WRITE,
+    "PublishConditional": _WRITE._replace(note="The client also needs READ on the topic."),
     "StreamPublish": _WRITE,
     "InitProducerId": Requirement(
         {CLUSTER: Operation.IDEMPOTENT_WRITE, TOPIC: Operation.WRITE, TRANSACTIONAL_ID: Operation.WRITE},

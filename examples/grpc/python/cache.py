@@ -1,5 +1,6 @@
 """Keeps the latest value of each key, and prints all after a change. Arguments: ADDRESSES TOPIC DELETE_RETENTION_MS."""
 
+import os
 import random
 import sys
 import threading
@@ -9,19 +10,25 @@ import grpc
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 
-from nodes import Nodes
+from nodes import PERMANENT, Nodes
 
 
 class Cache:
-    """The values of a topic up to a cursor."""
+    """The values of a topic up to a cursor. Hold `changed` while you use them."""
 
     def __init__(self) -> None:
-        self.values: dict[bytes, bytes] = {}
-        self.cursor = ""
-        self.is_ready = False
+        self.changed = threading.Condition()
         self.backoff_s = 0.0
-        # The cache has no key that was deleted before this time. The wall clock also runs while the machine sleeps.
-        self.synced_s = time.time()
+        self.clear()
+
+    def clear(self) -> None:
+        """Start again at the beginning of the topic."""
+        with self.changed:
+            self.values: dict[bytes, bytes] = {}
+            self.cursor = ""
+            self.is_ready = False
+            # The cache has no key that was deleted before this time. The wall clock also runs while the machine sleeps.
+            self.synced_s = time.time()
 
 
 def follow(client: MessagingServiceStub, topic: str, cache: Cache, delete_retention_s: float) -> None:
@@ -41,33 +48,52 @@ def follow(client: MessagingServiceStub, topic: str, cache: Cache, delete_retent
         if time.time() - cache.synced_s > delete_retention_s:
             stream.cancel()
             return
-        for item in response.records:
-            if item.record.HasField("value"):
-                cache.values[item.record.key] = item.record.value
-            else:
-                cache.values.pop(item.record.key, None)  # a tombstone
-        cache.cursor = response.cursor
+        with cache.changed:
+            for item in response.records:
+                if item.record.HasField("value"):
+                    cache.values[item.record.key] = item.record.value
+                else:
+                    cache.values.pop(item.record.key, None)  # a tombstone
+            cache.cursor = response.cursor
+            if response.caught_up:
+                cache.is_ready = True
+                cache.synced_s = began_s
+            if cache.is_ready and (response.records or response.caught_up):
+                cache.changed.notify_all()
         cache.backoff_s = 0.0
-        if response.caught_up:
-            cache.is_ready = True
-            cache.synced_s = began_s
-        if cache.is_ready and (response.records or response.caught_up):
+
+
+def keep_up_to_date(cache: Cache, addresses: str, topic: str, delete_retention_s: float) -> None:
+    """Follow the topic at one node after another. After a permanent error, end the program from any thread."""
+    nodes = Nodes(addresses)
+    while True:
+        try:
+            follow(nodes.current, topic, cache, delete_retention_s)
+            print("rebuilding: more than delete.retention.ms behind", file=sys.stderr)
+            cache.clear()
+        except grpc.RpcError as error:
+            if error.code() == grpc.StatusCode.OUT_OF_RANGE:
+                print("rebuilding: the cursor is out of range", file=sys.stderr)
+                cache.clear()
+            elif error.code().name in {*PERMANENT, "RESOURCE_EXHAUSTED", "DATA_LOSS"}:
+                print(f"{error.code().name}: {error.details()}", file=sys.stderr)
+                os._exit(1)
+            nodes.fail_over(error)
+            # A growing, random pause keeps many instances from starting together again and again.
+            time.sleep(random.uniform(0, cache.backoff_s))
+            cache.backoff_s = min(2 * cache.backoff_s + 0.5, 5)
+
+
+def start_cache(addresses: str, topic: str, delete_retention_ms: str) -> Cache:
+    """Return a cache that a thread keeps up to date."""
+    cache, delete_retention_s = Cache(), int(delete_retention_ms) / 1000
+    threading.Thread(target=keep_up_to_date, args=(cache, addresses, topic, delete_retention_s), daemon=True).start()
+    return cache
+
+
+if __name__ == "__main__":
+    cache = start_cache(*sys.argv[1:])
+    with cache.changed:
+        while cache.changed.wait_for(lambda: cache.is_ready):
             print(b" ".join(b"%b=%b" % pair for pair in cache.values.items()).decode(errors="replace"), flush=True)
-
-
-nodes, cache = Nodes(sys.argv[1]), Cache()
-while True:
-    try:
-        follow(nodes.current, sys.argv[2], cache, int(sys.argv[3]) / 1000)
-        print("rebuilding: more than delete.retention.ms behind", file=sys.stderr)
-        cache = Cache()
-    except grpc.RpcError as error:
-        if error.code() == grpc.StatusCode.OUT_OF_RANGE:
-            print("rebuilding: the cursor is out of range", file=sys.stderr)
-            cache = Cache()
-        elif error.code() in (grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.DATA_LOSS):
-            sys.exit(error.details())
-        nodes.fail_over(error)
-        # A growing, random pause keeps many instances from starting together again and again.
-        time.sleep(random.uniform(0, cache.backoff_s))
-        cache.backoff_s = min(2 * cache.backoff_s + 0.5, 5)
+            cache.changed.wait()

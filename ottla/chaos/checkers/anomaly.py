@@ -38,6 +38,7 @@ CHECKS = {
     "app-pause": "No input of a service waits longer than longest_pause_seconds while its partition is stalled.",
     "app-check": "The app's own function check() raises no exception at the end.",
     "wrong-read": "Compacted, trimmed and tiered topics return what they must keep. Read resumes at its cursor.",
+    "lost-update": "Conditional publishes raise a counter by one each, and none that was ABORTED is stored.",
     "wrong-restore": "A restore has every earlier record, whole transactions, and the cause of every effect.",
     "unrepaired": "A damaged replica is repaired automatically.",
     "crash": "No node, app or client exits unexpectedly.",

@@ -1,11 +1,13 @@
 """Runs the caches of examples/grpc while nodes fail, and when they must start again."""
 
 import shlex
+import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from signal import SIGCONT, SIGSTOP
+from subprocess import PIPE
 
 import pytest
 
@@ -136,3 +138,25 @@ def test_caches_start_again_when_they_may_have_missed_a_tombstone(
                 time.sleep(retention_s)  # the elapsed time is the fault
             until_exact(caches, {"new": "2"})
     assert all("delete.retention.ms behind" in errors(output) for output in caches)
+
+
+def test_two_languages_book_no_seat_twice_through_a_kill(programs: list[Programs], cluster: LocalCluster) -> None:
+    ottla(cluster, "topics", "create", "seats", "--partitions", "3", "--config", "cleanup.policy=compact")
+    addresses, seats = ",".join(node.grpc for node in cluster.nodes), [f"seat{number}" for number in range(200)]
+    with ExitStack() as stack:
+        processes, answers = [], []
+        for program in programs:
+            _input, command = blocks(program.folder / "README.md", "bash")[1].split("|")
+            *words, _addresses, topic, retention_ms = shlex.split(command)
+            words = [*program.consume[: -len(words)], *words, addresses, topic, retention_ms]
+            process = subprocess.Popen(words, cwd=program.folder, stdin=PIPE, stdout=PIPE, encoding="utf-8")
+            processes.append(stack.enter_context(process))
+            stack.callback(process.kill)
+        for number, seat in enumerate(seats):
+            for process in processes:
+                print(seat, process.pid, file=process.stdin, flush=True)
+            if number == len(seats) // 2:
+                cluster.kill(1)
+            answers += [process.stdout.readline().split() for process in processes if process.stdout]
+    cluster.start(1)
+    assert [seat for seat, _, answer in answers if answer == "booked"] == seats

@@ -266,3 +266,11 @@ def test_a_new_node_serves_its_calls_with_a_leader_of_the_previous_release(old: 
             request = pb.ReadRequest(topic="orders", text=True, stop_when_caught_up=True, **fields)
             responses = client.Read(request, timeout=LIMIT_S)
             assert "".join(item.record.value_text for response in responses for item in response.records) == values
+
+        *_, last = client.Read(pb.ReadRequest(topic="orders", stop_when_caught_up=True), timeout=LIMIT_S)
+        publish = pb.PublishRequest(topic="orders", records=records, request_id="conditional")
+        for stub, status in ((client, "UNAVAILABLE"), (MessagingServiceStub(leader), "UNIMPLEMENTED")):
+            with pytest.raises(grpc.RpcError, match=status):
+                stub.PublishConditional(pb.PublishConditionalRequest(publish=publish, cursor=last.cursor), timeout=10)
+        responses = client.Read(pb.ReadRequest(topic="orders", cursor=last.cursor, stop_when_caught_up=True))
+        assert not any(response.records for response in responses)

@@ -99,14 +99,18 @@ class GrpcPublish:
     ) -> Outcome:
         """Begin to publish a request's batch for one partition."""
         topic, partition, _, batch, partitions, due = publish
-        if self._lease is not None and self._lease.has_lost_cluster:
-            # The client should soon try another node.
-            max_wait_s = min(max_wait_s, max_wait_of(LOST_CLUSTER_S))
+        max_wait_s = self.limit_wait(max_wait_s)
         if due is None:
             return self._handler.submit(caller, topic, partition, batch, max_wait_s, order)
         return self._delays.submit(
             DelayTarget(topic, partition), DelayedRequest(batch, partitions, due), max_wait_s, order
         )
+
+    def limit_wait(self, max_wait_s: float) -> float:
+        """Shorten the wait for a leader if this node has lost its cluster: the client should soon try another node."""
+        if self._lease is not None and self._lease.has_lost_cluster:
+            return min(max_wait_s, max_wait_of(LOST_CLUSTER_S))
+        return max_wait_s
 
     async def encode_batches(self, caller: Caller, request: pb.PublishRequest) -> list[PartitionPublish]:
         """Encode a request's records, one batch per partition. Raises AuthorizationError, UnknownTopicError,
@@ -128,12 +132,12 @@ class GrpcPublish:
         return publishes
 
     def answer(
-        self, publishes: Sequence[PartitionPublish], offsets: Sequence[int], began_ns: int
+        self, publishes: Sequence[PartitionPublish], offsets: Sequence[int], began_ns: int, method: str = "Publish"
     ) -> pb.PublishResponse:
         """Return the `publish_response`, and record the time since `began_ns`, from `perf_counter_ns`."""
         response = publish_response(publishes, offsets)
         duration_ns = perf_counter_ns() - began_ns
-        self._requests.record_duration("Publish", duration_ns)
+        self._requests.record_duration(method, duration_ns)
         self._requests.writes.add(duration_ns)
         return response
 

@@ -8,6 +8,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
+from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
@@ -22,6 +23,7 @@ class GrpcMessaging:
         self,
         publish: GrpcPublish,
         atomic: GrpcPublishAtomic,
+        conditional: GrpcPublishConditional,
         pull: GrpcPull,
         consume: GrpcConsume,
         read: GrpcRead,
@@ -30,6 +32,7 @@ class GrpcMessaging:
         self._unsent = unsent
         self._publish = publish
         self._atomic = atomic
+        self._conditional = conditional
         self._pull = pull
         self._consume = consume
         self._read = read
@@ -42,6 +45,12 @@ class GrpcMessaging:
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, call: Call) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
         return await self._calls.finish(self._atomic.publish(call.caller, request, call.time_remaining()))
+
+    async def PublishConditional(
+        self, request: pb.PublishConditionalRequest, call: Call
+    ) -> pb.PublishConditionalResponse:
+        """Publish the records of one request unless their keys were written since a cursor."""
+        return await self._calls.finish(self._conditional.publish(call.caller, request, call.time_remaining()))
 
     async def StreamPublish(self, stream: Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]) -> None:
         """Publish the records of many requests on one stream."""

@@ -1,0 +1,237 @@
+"""Checks the condition of a publish on the leader of its partition, and appends the records if it holds.
+
+The condition is that the log has no record with one of the request's keys at or after the cursor's position. The leader
+keeps no index. It scans from that position to the log's end, and the scan ends in one of three ways:
+
+- *No match.* The records are appended.
+- *An earlier attempt*: the log has a batch with this request's id. The answer is its offset.
+- *A conflict*: another record has one of the keys. The answer is ABORTED.
+
+Each answer waits until the record that it rests on is committed, because a new leader may lack that record otherwise.
+
+These must never happen:
+
+- An append after an unscanned record. The scan includes uncommitted records, and nothing suspends between reaching the
+  log's end and the append. After each suspension, the leader epoch and the cursor are checked again.
+- ABORTED for a request that is stored. All attempts scan the same committed records, so none can pass a committed
+  conflict. An attempt before the conflict is found first, unless compaction has removed it. So after compaction, a
+  conflict proves nothing, and the answer is FAILED_PRECONDITION. The answer is the same if compaction may have removed
+  the conflict itself, as a tombstone or as a record of an aborted transaction.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from time import perf_counter_ns
+from typing import TypeVar
+
+import msgspec
+
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.messaging.conditional.key_scan import (
+    Conflict,
+    CursorTooOldError,
+    EarlierAttempt,
+    KeyScan,
+    keys_of,
+    takes_long,
+)
+from ottla.cluster.messaging.consumers.log_continuity import Continuation
+from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
+from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
+from ottla.cluster.messaging.publishing.rounds import CommittedBatches, PublishNotConfirmedError
+from ottla.cluster.peers.network import TrafficClass
+from ottla.cluster.peers.rpc import RpcMethod
+from ottla.cluster.replication.log_results import Appended
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.requirements import TOPIC
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.produce import Produced, ProduceService, PublishedBatches
+from ottla.cluster.services.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
+from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
+from ottla.kraft.metadata.errors import Refusal
+from ottla.records.batch import BatchHeader, validate_batch
+from ottla.records.buffer import Buffer
+from ottla.storage.disk_reads import read_without_blocking
+from ottla.storage.errors import OffsetOutOfRangeError
+
+READ_BYTES = 64 << 10
+KEY_SHOWN_BYTES = 100
+
+T = TypeVar("T")
+
+
+class KeyConflictError(OttlaError):
+    """The key was written since the cursor. No attempt of the request is stored, or will be."""
+
+    code = ErrorCode.KEY_CONFLICT
+
+
+class ConditionalBatch(msgspec.Struct, frozen=True, array_like=True):
+    """One request's records, and its cursor's position in their partition."""
+
+    batch: bytes
+    position: int
+    continuation: Continuation
+
+
+class ConditionalBatches(msgspec.Struct, frozen=True, array_like=True):
+    """Independent requests of one caller for one partition."""
+
+    caller: Caller
+    topic: str
+    partition: int
+    timeout_ms: int
+    requests: Sequence[ConditionalBatch]
+
+
+PUBLISH_CONDITIONAL: RpcMethod[ConditionalBatches, CommittedBatches] = RpcMethod(
+    "PublishConditional", ConditionalBatches, CommittedBatches, TrafficClass.CLIENTS
+)
+"""Sent to the leader of a partition. It is not a field of `Publish`, which release 0.3.0 would ignore."""
+
+
+class _Decision(msgspec.Struct):
+    """The answer to a request, which holds once `commit` has succeeded."""
+
+    commit: Produced
+    conflict: KeyConflictError | None = None
+
+    @property
+    def result(self) -> int | Refusal:
+        error = self.commit.error or self.conflict
+        return self.commit.base_offset if error is None else Refusal.of(error)
+
+
+class ConditionalLeader:
+    """Answers conditional publishes for the partitions that this node leads."""
+
+    def __init__(
+        self, produce: ProduceService, leaders: PartitionLeaderClient, authorizer: Authorizer, quotas: ClientQuotas
+    ) -> None:
+        self._produce = produce
+        self._leaders = leaders
+        self._authorizer = authorizer
+        self._quotas = quotas
+
+    async def handle_rpc(self, sent: ConditionalBatches) -> CommittedBatches:
+        """Decide the requests in turn, and then wait for the replicas once, so that they share a sync."""
+        received_ns, work = perf_counter_ns(), self._decide_in_turn(sent)
+        decisions = await (work if self._quotas.is_empty else self._quotas.timed(sent.caller, work))
+        commits = [decision.commit for decision in decisions]
+        await self._produce.wait_for_replicas(commits, sent.timeout_ms / 1000, self._produce.traffic)
+        appends = [commit for commit in commits if commit.appended_ns]
+        self._produce.slow_requests.note_answered(
+            "PublishConditional", sent.caller, appends, received_ns, perf_counter_ns()
+        )
+        return CommittedBatches.of(decision.result for decision in decisions)
+
+    async def _decide_in_turn(self, sent: ConditionalBatches) -> list[_Decision]:
+        """Stop at a retriable error, because the sender repeats all requests from there on."""
+        loop, yield_budget, decisions = asyncio.get_running_loop(), YieldBudget(), list[_Decision]()
+        deadline_s = loop.time() + sent.timeout_ms / 2000
+        for request in sent.requests:
+            try:
+                if decisions and loop.time() > deadline_s:
+                    raise PublishNotConfirmedError("its leader is busy with the conditions of other requests")
+                decision = await self._decide(sent, request, yield_budget)
+            except OttlaError as error:
+                decision = _Decision(Produced(sent.topic, sent.partition, error))
+            decisions.append(decision)
+            if decision.commit.error is not None and decision.commit.error.retriable:
+                break
+            await yield_budget.pause()
+        return decisions
+
+    async def _decide(
+        self, sent: ConditionalBatches, request: ConditionalBatch, yield_budget: YieldBudget
+    ) -> _Decision:
+        caller, batches = sent.caller, PublishedBatches(sent.topic, sent.partition, request.batch)
+        header = validate_batch(request.batch)
+        keys = await _decode(partial(keys_of, header), request.batch)
+        append = await self._produce.prepare_append(caller, batches)
+        scan = KeyScan(f"{sent.topic}-{sent.partition}", request.position, header.producer_id, keys)
+        leader_epoch = self._produce.partition(caller, batches).leader().leader_epoch
+        while True:
+            self._authorizer.authorize(caller, "Read", TOPIC, sent.topic)
+            partition = self._produce.partition(caller, batches)
+            partition.leader_in(leader_epoch)
+            if (stored := partition.log.duplicate_of(header)) is not None:
+                return await _repeated(partition, stored.first_offset, header, request.batch)
+            # This suspends only on its way to an error.
+            await self._leaders.require_continuity(sent.topic, sent.partition, request.position, request.continuation)
+            if isinstance(scan.match, EarlierAttempt):
+                return await _repeated(partition, scan.match.offset, header, request.batch)
+            _require_scannable(partition, request.position)
+            if scan.match is not None:
+                return _conflict(partition, request.position, scan.match, has_gaps=scan.has_gaps)
+            if scan.next_offset >= partition.log.log_end_offset:
+                return _Decision(append())
+            if scan.next_offset == request.position and (wait_s := self._quotas.consumer_wait_s(caller)):
+                raise ThrottlingQuotaExceededError(caller, CONSUMER_BYTE_RATE, wait_s)
+            await self._scan_next_batches(caller, partition, scan)
+            if scan.next_offset < partition.log.log_end_offset:
+                await yield_budget.pause()
+
+    async def _scan_next_batches(self, caller: Caller, partition: Partition, scan: KeyScan) -> None:
+        """This suspends only for the disk and for large batches, so a scan catches up with a busy partition."""
+        end_offset, bytes_before = partition.log.log_end_offset, scan.scanned_bytes
+        try:
+            read = await read_without_blocking(
+                partial(partition.read, scan.next_offset, READ_BYTES, end_offset=end_offset)
+            )
+        except OffsetOutOfRangeError:
+            # The log has changed during the wait for the disk. The caller's checks say how.
+            return
+        if not len(read.batches):
+            raise CursorTooOldError(f"{partition.name} has no batch between offset {scan.next_offset} and its end")
+        try:
+            await _decode(scan.scan_batches, read.batches)
+        finally:
+            self._quotas.charge_quota(caller, CONSUMER_BYTE_RATE, scan.scanned_bytes - bytes_before)
+
+
+async def _decode(decode: Callable[[Buffer], T], batches: Buffer) -> T:
+    return await run_in_cpu_thread(decode, batches) if takes_long(batches) else decode(batches)
+
+
+def _require_scannable(partition: Partition, position: int) -> None:
+    """Raise CursorTooOldError unless the local log shows every key that was written from `position` on."""
+    log = partition.log
+    if position < log.purged_offset:
+        raise CursorTooOldError(
+            f"compaction may have removed tombstones of {partition.name} between the cursor's offset {position} and "
+            f"offset {log.purged_offset}"
+        )
+    if (
+        position < log.local_start_offset
+        or partition.remote.local_end(position, log.log_end_offset) < log.log_end_offset
+    ):
+        raise CursorTooOldError(f"records of {partition.name} after offset {position} are only in the object store")
+
+
+async def _repeated(partition: Partition, offset: int, header: BatchHeader, batch: bytes) -> _Decision:
+    leader_epoch = partition.leader_epoch
+    if offset >= partition.log.local_start_offset:
+        await check_repeat(partition, offset, batch)
+    partition.leader_in(leader_epoch)
+    return _Decision(_commit_of(partition, offset, offset + header.records_count))
+
+
+def _conflict(partition: Partition, position: int, conflict: Conflict, *, has_gaps: bool) -> _Decision:
+    key = conflict.key[:KEY_SHOWN_BYTES].decode(errors="backslashreplace")
+    written = f"the key {key!r} was written at offset {conflict.offset} of {partition.name}"
+    # A log that was copied from a compacted one has gaps beyond its own `compacted_offset`.
+    if has_gaps or position < partition.log.compacted_offset:
+        raise CursorTooOldError(f"{written}, and compaction has passed the cursor's offset {position}")
+    error = KeyConflictError(f"{written}, which the cursor has not passed: catch up, and decide again with a new id")
+    return _Decision(_commit_of(partition, conflict.offset, conflict.offset + 1), error)
+
+
+def _commit_of(partition: Partition, base_offset: int, end_offset: int) -> Produced:
+    """Return what waits until records that the log has already are committed in this leader epoch."""
+    done = partition.committed(Appended(base_offset, end_offset, -1, partition.leader_epoch, duplicate=True))
+    return Produced(partition.topic, partition.identity.partition, None, base_offset, name=partition.name, done=done)

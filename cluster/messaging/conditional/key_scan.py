@@ -1,0 +1,112 @@
+"""Searches a partition's batches for the keys of a conditional publish. Pure."""
+
+from collections.abc import Container
+from typing import NamedTuple
+
+from ottla.errors import ErrorCode, OttlaError
+from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers
+from ottla.records.buffer import Buffer
+from ottla.records.compression import MAGIC_BYTES, Compression, unpacks_to_more
+from ottla.records.record import UNREADABLE, keyed_records, unpacked
+
+SCAN_RECORDS_MAX, SCAN_BYTES_MAX = 20_000, 16 << 20
+"""A request costs its leader about 0.1 s at most. The bytes are counted after decompression."""
+STEP_RECORDS_MAX, STEP_BYTES_MAX = 2000, 128 << 10
+"""More than this is decoded in a thread."""
+
+
+class CursorTooOldError(OttlaError):
+    """The leader cannot check the condition from this cursor. An earlier attempt of the request may be stored."""
+
+    code = ErrorCode.CURSOR_TOO_OLD
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"{reason}: catch up with Read, and decide again. An earlier attempt may have been stored")
+
+
+class Conflict(NamedTuple):
+    """Another request's record with one of the keys."""
+
+    offset: int
+    key: bytes
+
+
+class EarlierAttempt(NamedTuple):
+    """The first offset of a batch that has the request's own id."""
+
+    offset: int
+
+
+class KeyScan:
+    """Reads from a cursor's position on, until it finds a conflict or the request's own batch."""
+
+    def __init__(self, where: str, position: int, producer_id: int, keys: Container[bytes | None]) -> None:
+        """`where` names the partition in messages, such as orders-0."""
+        self._where = where
+        self._position = position
+        self._producer_id = producer_id
+        self._keys = keys
+        self._scanned_records = 0
+        self.scanned_bytes = 0
+        self.next_offset = position
+        self.match: Conflict | EarlierAttempt | None = None
+        self.has_gaps = False
+        """Whether records are missing in what was scanned. One of them may have been an earlier attempt."""
+
+    def scan_batches(self, batches: Buffer) -> None:
+        """Continue with intact batches from `next_offset` on. Raises CursorTooOldError."""
+        for position, header in iter_headers(batches):
+            self.has_gaps |= header.base_offset > self.next_offset or header.records_count <= header.last_offset_delta
+            if header.producer_id == self._producer_id:
+                self.match = EarlierAttempt(header.base_offset)
+            else:
+                self.match = self._find_conflict(header, batches, position)
+            self.next_offset = header.next_offset
+            if self.match is not None:
+                return
+
+    def _find_conflict(self, header: BatchHeader, batches: Buffer, position: int) -> Conflict | None:
+        self._scanned_records += max(header.records_count, 1)
+        if self._scanned_records > SCAN_RECORDS_MAX or self.scanned_bytes > SCAN_BYTES_MAX:
+            raise CursorTooOldError(
+                f"{self._where} has more than {SCAN_RECORDS_MAX:,} records or {SCAN_BYTES_MAX >> 20} MiB after the "
+                f"cursor's offset {self._position}"
+            )
+        if header.is_control:
+            if self.has_gaps:
+                # They may have made another attempt of this request fail with ABORTED.
+                raise CursorTooOldError(
+                    f"compaction may have removed aborted records of {self._where} after offset {self._position}"
+                )
+            return None
+        try:
+            data = unpacked(header, batches, position)
+            self.scanned_bytes += HEADER_BYTES + len(data)
+            for offset, key, *_ in keyed_records(header, data):
+                if key in self._keys and key is not None and offset >= self._position:
+                    return Conflict(offset, key)
+        except UNREADABLE as error:
+            raise CursorTooOldError(
+                f"the batch at offset {header.base_offset} of {self._where} cannot be decoded ({error})"
+            ) from None
+        return None
+
+
+def keys_of(header: BatchHeader, batch: Buffer) -> set[bytes | None]:
+    """Return the keys of one batch. Raises the errors of `keyed_records`."""
+    return {key for _, key, *_ in keyed_records(header, unpacked(header, batch))}
+
+
+def takes_long(batches: Buffer) -> bool:
+    """Return whether decoding these batches would block the event loop. A few compressed bytes may become megabytes."""
+    if len(batches) > STEP_BYTES_MAX:
+        return True
+    records = 0
+    for position, header in iter_headers(batches):
+        records += header.records_count
+        if header.compression in MAGIC_BYTES:
+            packed = memoryview(batches)[position + HEADER_BYTES : position + header.size]
+            # Each batch gets a share of the limit, in proportion to its size.
+            if unpacks_to_more(Compression(header.compression), packed, STEP_BYTES_MAX * header.size // len(batches)):
+                return True
+    return records > STEP_RECORDS_MAX

@@ -1,0 +1,23 @@
+// Prints the latest value of each key after a change. Arguments: ADDRESSES TOPIC DELETE_RETENTION_MS.
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"example.com/fruit/cache"
+)
+
+func main() {
+	c := cache.Start(os.Args[1], os.Args[2], os.Args[3])
+	c.Changed.L.Lock()
+	for {
+		if c.Ready {
+			for key, value := range c.Values {
+				fmt.Printf("%s=%s ", key, value)
+			}
+			fmt.Println()
+		}
+		c.Changed.Wait()
+	}
+}
