@@ -44,7 +44,7 @@ class MessagingServices:
         self.leaders = PartitionLeaderClient(
             admin, partitions, broker.fetch, broker.offsets, broker.delete_records, rpc
         )
-        conditional_leader = ConditionalLeader(broker.produce, self.leaders, authorizer, broker.quotas)
+        conditional_leader = ConditionalLeader(broker.produce, leader, self.leaders, authorizer, broker.quotas)
         self.conditional = ConditionalPublishService(
             conditional_leader, self.publish.rounds, rpc, PartitionLeaderLocator(admin)
         )

@@ -38,6 +38,7 @@ from ottla.cluster.messaging.conditional.key_scan import (
 )
 from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
+from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, PublishNotConfirmedError
 from ottla.cluster.peers.network import TrafficClass
@@ -110,19 +111,27 @@ class ConditionalLeader:
     """Answers conditional publishes for the partitions that this node leads."""
 
     def __init__(
-        self, produce: ProduceService, leaders: PartitionLeaderClient, authorizer: Authorizer, quotas: ClientQuotas
+        self,
+        produce: ProduceService,
+        publish: PublishLeader,
+        leaders: PartitionLeaderClient,
+        authorizer: Authorizer,
+        quotas: ClientQuotas,
     ) -> None:
         self._produce = produce
+        self._publish = publish
         self._leaders = leaders
         self._authorizer = authorizer
         self._quotas = quotas
 
     async def handle_rpc(self, sent: ConditionalBatches) -> CommittedBatches:
         """Decide the requests in turn, and then wait for the replicas once, so that they share a sync."""
-        received_ns, work = perf_counter_ns(), self._decide_in_turn(sent)
-        decisions = await (work if self._quotas.is_empty else self._quotas.timed(sent.caller, work))
-        commits = [decision.commit for decision in decisions]
-        await self._produce.wait_for_replicas(commits, sent.timeout_ms / 1000, self._produce.traffic)
+        received_ns = perf_counter_ns()
+        async with self._publish.next_round():
+            work = self._decide_in_turn(sent)
+            decisions = await (work if self._quotas.is_empty else self._quotas.timed(sent.caller, work))
+            commits = [decision.commit for decision in decisions]
+            await self._produce.wait_for_replicas(commits, sent.timeout_ms / 1000, self._produce.traffic)
         appends = [commit for commit in commits if commit.appended_ns]
         self._produce.slow_requests.note_answered(
             "PublishConditional", sent.caller, appends, received_ns, perf_counter_ns()

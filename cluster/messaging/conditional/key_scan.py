@@ -1,13 +1,13 @@
 """Searches a partition's batches for the keys of a conditional publish. Pure."""
 
-from collections.abc import Container
+from collections.abc import Collection
 from typing import NamedTuple
 
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers
 from ottla.records.buffer import Buffer
 from ottla.records.compression import MAGIC_BYTES, Compression, unpacks_to_more
-from ottla.records.record import UNREADABLE, keyed_records, unpacked
+from ottla.records.record import UNREADABLE, keyed_records, may_have_key, unpacked
 
 SCAN_RECORDS_MAX, SCAN_BYTES_MAX = 20_000, 16 << 20
 """A request costs its leader about 0.1 s at most. The bytes are counted after decompression."""
@@ -40,7 +40,7 @@ class EarlierAttempt(NamedTuple):
 class KeyScan:
     """Reads from a cursor's position on, until it finds a conflict or the request's own batch."""
 
-    def __init__(self, where: str, position: int, producer_id: int, keys: Container[bytes | None]) -> None:
+    def __init__(self, where: str, position: int, producer_id: int, keys: Collection[bytes]) -> None:
         """`where` names the partition in messages, such as orders-0."""
         self._where = where
         self._position = position
@@ -82,8 +82,10 @@ class KeyScan:
         try:
             data = unpacked(header, batches, position)
             self.scanned_bytes += HEADER_BYTES + len(data)
+            if len(self._keys) == 1 and not may_have_key(data, *self._keys):
+                return None
             for offset, key, *_ in keyed_records(header, data):
-                if key in self._keys and key is not None and offset >= self._position:
+                if key is not None and key in self._keys and offset >= self._position:
                     return Conflict(offset, key)
         except UNREADABLE as error:
             raise CursorTooOldError(
@@ -92,9 +94,9 @@ class KeyScan:
         return None
 
 
-def keys_of(header: BatchHeader, batch: Buffer) -> set[bytes | None]:
+def keys_of(header: BatchHeader, batch: Buffer) -> set[bytes]:
     """Return the keys of one batch. Raises the errors of `keyed_records`."""
-    return {key for _, key, *_ in keyed_records(header, unpacked(header, batch))}
+    return {key for _, key, *_ in keyed_records(header, unpacked(header, batch)) if key is not None}
 
 
 def takes_long(batches: Buffer) -> bool:

@@ -7,7 +7,8 @@ that comes alone does not wait. Databases call this group commit.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from functools import partial
 from itertools import chain, repeat
 from time import perf_counter_ns
@@ -84,6 +85,8 @@ class PublishLeader:
         self._produce = produce
         self._waiting: list[_Request] = []
         self._waiting_bytes = self._waiting_batches = 0
+        self._round_begun: asyncio.Event | None = None
+        """For those who wait in `next_round`."""
         self._round = 0
         self._round_end: asyncio.Handle | None = None
         """Begins the next round. None while there is no round and no request."""
@@ -106,11 +109,38 @@ class PublishLeader:
                 return reply
         return await self._commit_in_turn(sent, received_ns)
 
+    @asynccontextmanager
+    async def next_round(self) -> AsyncIterator[None]:
+        """Wait for the next round. The block appends to a partition itself, and waits for the commit."""
+        loop = asyncio.get_running_loop()
+        begun = self._round_begun = self._round_begun or asyncio.Event()
+        if self._round_end is None:
+            self._round_end = loop.call_soon(self._begin_round)
+        await begun.wait()
+        self._limit_round()
+        round_number, began_s = self._round, loop.time()
+        yield
+        self._commit_s = loop.time() - began_s
+        self._end_round(round_number)
+
+    def _limit_round(self) -> None:
+        if self._round_end is None:
+            limit_s = min(2 * self._commit_s, MAX_ROUND_S)
+            self._round_end = asyncio.get_running_loop().call_later(limit_s, self._begin_round)
+
+    def _end_round(self, round_number: int) -> None:
+        if round_number == self._round and self._round_end is not None:
+            self._round_end.cancel()
+            self._round_end = asyncio.get_running_loop().call_soon(self._begin_round)
+
     def _begin_round(self) -> None:
         if self._round_end is not None:
             self._round_end.cancel()
             self._round_end = None
         self._round += 1
+        if self._round_begun is not None:
+            self._round_begun.set()
+            self._round_begun = None
         requests, self._waiting, self._waiting_bytes, self._waiting_batches = self._waiting, [], 0, 0
         by_partition = defaultdict[tuple[str, int], list[_Request]](list)
         for request in requests:
@@ -144,11 +174,9 @@ class PublishLeader:
                 request.reply.set_result(None)
             return
         assert not results[0].duplicate
-        loop = asyncio.get_running_loop()
-        if self._round_end is None:
-            self._round_end = loop.call_later(min(2 * self._commit_s, MAX_ROUND_S), self._begin_round)
+        self._limit_round()
         timeout_s = min(request.sent.timeout_ms for request in joined) / 1000
-        on_end = partial(self._answer, joined, results[0], self._round, loop.time())
+        on_end = partial(self._answer, joined, results[0], self._round, asyncio.get_running_loop().time())
         call_when_replicated(results, timeout_s, on_end, produce.traffic)
 
     def _may_join(self, sent: PublishBatches, request_ids: set[int]) -> bool:
@@ -183,9 +211,7 @@ class PublishLeader:
                 )
         if result.error is None:
             self._commit_s = loop.time() - began_s
-        if round_number == self._round and self._round_end is not None:
-            self._round_end.cancel()
-            self._round_end = loop.call_soon(self._begin_round)
+        self._end_round(round_number)
 
     async def _commit_in_turn(self, sent: PublishBatches, received_ns: int) -> CommittedBatches:
         results = await self._append_in_turn(sent)
