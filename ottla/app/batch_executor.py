@@ -38,7 +38,7 @@ class BatchExecutor(TaskExecutor):
         await super().drain(max_wait_s)
         alone, self._alone = self._alone, None
         if alone is not None:
-            self._dispatcher.returned(alone.offset)
+            self._dispatcher.on_cancel(alone.offset)
 
     async def work(self) -> None:
         """Process batches."""
@@ -145,7 +145,7 @@ class BatchExecutor(TaskExecutor):
         for message, error in zip(messages, errors, strict=True):
             if message.key in broken:
                 followers.add(message.offset)
-                self._dispatcher.returned(message.offset)
+                self._dispatcher.on_cancel(message.offset)
             elif error is not None and message.key is not None:
                 broken.add(message.key)
         for message, error in zip(messages, errors, strict=True):
@@ -154,7 +154,7 @@ class BatchExecutor(TaskExecutor):
             if error is None:
                 self._route.succeeded(self._dispatcher, message.offset)
             elif isinstance(error, Untried):
-                self._dispatcher.returned(message.offset)
+                self._dispatcher.on_cancel(message.offset)
             else:
                 self._route.failed(
                     self._dispatcher, message, _original(error), in_batch=isinstance(error, WholeBatchError)

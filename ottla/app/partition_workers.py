@@ -349,4 +349,4 @@ class PartitionWorkers:
         """Note that the group has committed positions."""
         for where, owned in self.all.items():
             if where in positions:
-                owned.worker.committed((positions[where].offset, positions[where].metadata))
+                owned.worker.on_commit((positions[where].offset, positions[where].metadata))

@@ -114,7 +114,7 @@ class Route:
             else:
                 await self._call(message)
         except UnacknowledgedError:
-            dispatcher.returned(run.offset)
+            dispatcher.on_cancel(run.offset)
         except BaseException as error:
             if is_shutdown(error):
                 self.cancelled(dispatcher, [message])
@@ -155,7 +155,7 @@ class Route:
             self.failed(dispatcher, message, DeadLetter("it waited for a retry, and no handler accepts it any more"))
         elif not self.lease.has_ended:
             # As a success, it ends a pause of the topic; each handler has its own `HandlerHealth`.
-            dispatcher.succeeded(run.offset)
+            dispatcher.on_success(run.offset)
             self.counts.filtered += 1
             self._commits.finished()
 
@@ -173,20 +173,20 @@ class Route:
         """Report records whose handler was cancelled."""
         for message in messages:
             self.lease.cancelled[message.offset] = message
-            dispatcher.returned(message.offset)
+            dispatcher.on_cancel(message.offset)
 
     def succeeded(self, dispatcher: Dispatcher, offset: int) -> None:
         """Report a processed record."""
         if self.lease.has_ended:
             return
-        dispatcher.succeeded(offset)
+        dispatcher.on_success(offset)
         self.counts.processed += 1
         self._commits.finished()
 
     def batch_succeeded(self, dispatcher: Dispatcher, offsets: range) -> None:
         """Report that all records of `Dispatcher.begin_batch` were processed."""
         if not self.lease.has_ended:
-            dispatcher.batch_succeeded(offsets)
+            dispatcher.on_batch_success(offsets)
             self.counts.processed += len(offsets)
             self._commits.finished(len(offsets))
 
@@ -206,7 +206,9 @@ class Route:
         self.counts.failed += 1
         meaning = (batch_failure if in_batch else failure)(error, self.settings.retry)
         why = reason(error, non_retryable=meaning.non_retryable or meaning.undecodable)
-        next_ms = dispatcher.failed(message.offset, why, meaning._replace(expires_ms=expires_at_ms(message.headers)))
+        next_ms = dispatcher.on_failure(
+            message.offset, why, meaning._replace(expires_ms=expires_at_ms(message.headers))
+        )
         self._state.failures.failed(message, error, why, next_ms, is_outage=dispatcher.state.is_outage)
         step = self.settings.step
         return why if next_ms is None and (step is None or step.is_last(why)) else None
@@ -236,7 +238,7 @@ class Route:
         assert self._dispatcher is not None, "called by `call`"
         for number, subscription in enumerate(self._subscriptions):
             if subscription.filter is None or _accepts(subscription.filter, message):
-                self._dispatcher.handler_chosen(message.offset, number)
+                self._dispatcher.on_handler_chosen(message.offset, number)
                 return subscription
         return None
 
@@ -271,7 +273,7 @@ async def read(dispatcher: Dispatcher, run: HandlerCall) -> Record | None:
         return await dispatcher.fetch(run.offset)
     except RecordGoneError as error:
         log.error("%s: the record at %d was waiting for a retry and is lost: %s", dispatcher.source, run.offset, error)
-        dispatcher.succeeded(run.offset)
+        dispatcher.on_success(run.offset)
         return None
 
 

@@ -75,7 +75,7 @@ class ScheduleExecutor(TaskExecutor):
         # Old runs are read again if the group's offsets have expired or were reset.
         is_old = call.offset < self._log.last_offset and self._dispatcher.buffered_record(call.offset) is not None
         if is_old or not self._log.is_run(call.offset):
-            self._dispatcher.succeeded(call.offset)
+            self._dispatcher.on_success(call.offset)
         else:
             await self._route.call(self._dispatcher, call)
             await clear_cancellation()

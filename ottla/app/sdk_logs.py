@@ -220,7 +220,7 @@ class SdkLogs:
                     if isinstance(error, asyncio.CancelledError):
                         raise
                 failures = min(failures + 1, POLL_FAILURES_MAX)
-                await asyncio.sleep(outage.failed(error, loop.time()))
+                await asyncio.sleep(outage.on_failure(error, loop.time()))
             else:
                 for record in records:
                     follower = self._readers.get(TopicPartition(record.topic, record.partition))

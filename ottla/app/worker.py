@@ -185,7 +185,7 @@ class GroupWorker:
                 failures += 1
                 if failures == POLL_FAILURES_MAX or not is_outage(error):
                     raise
-                await asyncio.sleep(outage.failed(error, loop.time()))
+                await asyncio.sleep(outage.on_failure(error, loop.time()))
         # This drains the partitions first.
         await self._member.unsubscribe()
 

@@ -37,4 +37,4 @@ async def repeat_until_cancelled(what: str, work: Callable[[], Awaitable[None]])
             if not isinstance(error, OUTAGE_ERRORS) and loop.time() - traced_s >= LOG_INTERVAL_S:
                 traced_s = loop.time()
                 log.exception("%s because of an unexpected error", what)
-            await asyncio.sleep(outage.failed(error, loop.time()))
+            await asyncio.sleep(outage.on_failure(error, loop.time()))

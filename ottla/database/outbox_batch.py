@@ -120,7 +120,7 @@ class ClosedTopics:
         """Note that a topic refuses all records."""
         now_s = asyncio.get_running_loop().time()
         outage = self._outages.setdefault(topic, Outage(f"records in ottla_outbox cannot be sent to {topic}"))
-        self._until_s[topic] = now_s + outage.failed(error, now_s)
+        self._until_s[topic] = now_s + outage.on_failure(error, now_s)
 
     def names(self) -> Sequence[str]:
         """Return the topics that accept nothing yet."""

@@ -161,8 +161,8 @@ class ActionWriter:
 
     async def _watch(self) -> None:
         while True:
-            key, redrive = await self._retry_log.redriven()
-            self._engine.redriven(key, redrive)
+            key, redrive = await self._retry_log.next_redrive()
+            self._engine.on_redrive(key, redrive)
             self._redrives += 1
             if self._engine.has_actions:
                 self._to_write.set()
@@ -180,7 +180,7 @@ class ActionWriter:
             self._to_write.clear()
             self._writes = True
             await self._write_actions(refused)
-            while actions := self._engine.take():
+            while actions := self._engine.take_actions():
                 for start in range(0, len(actions), MAX_UNCONFIRMED_WRITES):
                     await self._write_actions(actions[start : start + MAX_UNCONFIRMED_WRITES])
             if self._retry_log.length - 2 * self._engine.waiting > CLEAN_MIN:
@@ -250,7 +250,7 @@ class ActionWriter:
             if isinstance(action, StoreAttempt) and action.begins:
                 # A member that has lost the partition is fenced here, and handles no more records of the retry log.
                 await self._retry_log.until_seen(at)
-            self._engine.written(action, at)
+            self._engine.on_write(action, at)
             self.release_if_stored(action.offset)
             self._changed.set()
         sent.clear()
@@ -274,7 +274,7 @@ class ActionWriter:
                 record = self._buffered.by_offset.get(offset) or await self.fetch(offset)
                 if not follows and not reason.exception:
                     # The caller has logged an exception.
-                    self._lines.given_up(offset, tries.calls, reason)
+                    self._lines.write_given_up(offset, tries.calls, reason)
                 reason = reason._replace(attempts=tries.calls)
                 return await self._dead_letters.send_to_dead_letters(self._source, record, reason, self._topic_id)
 
@@ -286,7 +286,7 @@ class ActionWriter:
             RetryLogRecord(RetryRecordType.REDRIVE), key=action.key, value=redrive.value()
         )
         await self._retry_log.until_seen(await sent)
-        self._engine.redriven(action.key, redrive)
+        self._engine.on_redrive(action.key, redrive)
         self._changed.set()
         if back:
             await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, [redriven.dead_letter for redriven in back])
@@ -309,7 +309,7 @@ class ActionWriter:
             if copy.place is not None:
                 record = (await read_copy(copy.place, retry_log, self._dead_letters))._replace(offset=copy.mark.offset)
                 last = await (await retry_log.send(copy.mark, record))
-                engine.moved(copy.mark.offset, RecordLocation(last))
+                engine.on_copy_moved(copy.mark.offset, RecordLocation(last))
             else:
                 last = await (await retry_log.send(copy.mark, key=copy.key, value=copy.value))
         await retry_log.until_seen(last)

@@ -1,4 +1,25 @@
-"""Hands out the records of one partition of a group in the order by key, and retries those that fail."""
+"""Hands out the records of one partition of a group in the order by key, and retries those that fail.
+
+`RetryEngine` makes all decisions (`core/engine.py`). The dispatcher gives it a clock, the records' data, and the
+topics:
+
+    partition's reader --feed--> Dispatcher --begin_call--> executor: an app's handler, or a node's client
+                                     |      <--on_success, on_failure, on_cancel, on_abandon--
+                                ActionWriter --> retry log, dead-letter topic
+
+A dispatcher serves one claim of its partition:
+
+1. `claim` appends a claim to the retry log, which fences the previous owner. It reads the log up to there, and builds
+   the engine from it and from the group's commit.
+2. `run` writes the engine's actions in order, and watches the retry log for redrives and for a newer claim. Meanwhile,
+   the caller feeds records, begins calls, reports their results, and commits `position`.
+3. `settle` waits for the writes that the last commit needs, `leave` records an orderly end, and `close` frees memory.
+
+If `run` fails, the state of the retry log is unknown. The caller then drops this dispatcher, and claims again.
+
+A record's data stays in `buffered` until the record is finished or the retry log has a copy; then `fetch` reads it.
+Events never await, so each of them must wake the writer if the engine has new actions.
+"""
 
 import asyncio
 import logging
@@ -169,7 +190,7 @@ class Dispatcher:
         """Add the next records of the source."""
         engine = self._engine
         delayed, by_key = self._settings.delayed, self._settings.by_key
-        needs_all = engine.fetched(
+        needs_all = engine.on_fetch(
             [
                 (record.offset, record.key if by_key else None, due_ms(record.headers) if delayed else 0)
                 for record in records
@@ -198,9 +219,9 @@ class Dispatcher:
         """Return the offsets of buffered records that get their first attempt in one call."""
         return self._engine.begin_batch(self._clock.now_ms())
 
-    def batch_succeeded(self, offsets: range) -> None:
+    def on_batch_success(self, offsets: range) -> None:
         """Report that all records of `begin_batch` were handled."""
-        self._engine.batch_succeeded(offsets)
+        self._engine.on_batch_success(offsets)
         self.buffered.release(offsets)
         self._signal_change()
 
@@ -223,13 +244,13 @@ class Dispatcher:
         """Read a record from the retry log, as it was in the source. Raises RecordGoneError."""
         return await self._writer.fetch(offset)
 
-    def handler_chosen(self, offset: int, number: int) -> None:
+    def on_handler_chosen(self, offset: int, number: int) -> None:
         """Report which of the topic's handlers a filter has chosen for a running record."""
-        self._engine.handler_chosen(offset, number)
+        self._engine.on_handler_chosen(offset, number)
 
-    def succeeded(self, offset: int) -> None:
+    def on_success(self, offset: int) -> None:
         """Report that a record was handled."""
-        self._engine.succeeded(offset)
+        self._engine.on_success(offset)
         self.buffered.release((offset,))
         if self._engine.has_actions:
             self._writer.wake()
@@ -243,9 +264,9 @@ class Dispatcher:
         if expiry_ms is None or expiry_ms > self._clock.now_ms() or (run.place and run.place.among_dead_letters):
             return False
         if self._settings.dead_letter_expired:
-            self.failed(run.offset, EXPIRED, Failure(non_retryable=True))
+            self.on_failure(run.offset, EXPIRED, Failure(non_retryable=True))
         else:
-            self._engine.skipped(run.offset)
+            self._engine.on_skip(run.offset)
             self.buffered.release((run.offset,))
             self._signal_change()
         return True
@@ -254,20 +275,22 @@ class Dispatcher:
         """End a call with a dead letter if its record stands for an undecodable batch. Returns whether it does."""
         reason = placeholder_reason(str(self.source), record)
         if reason is not None:
-            self.failed(record.offset, FailureReason(message=reason, non_retryable=True), Failure(non_retryable=True))
+            self.on_failure(
+                record.offset, FailureReason(message=reason, non_retryable=True), Failure(non_retryable=True)
+            )
         return reason is not None
 
-    def failed(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
+    def on_failure(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
         """Report that handling a record failed. Returns when the next attempt is due, None if the record is given
         up.
         """
         was_outage = self._health.has_outage
         failure = failure._replace(reason=str(reason)[:REASON_MAX])
         next_ms = None
-        if self._engine.failed(offset, failure, self._clock.now_ms()):
+        if self._engine.on_failure(offset, failure, self._clock.now_ms()):
             self._writer.reasons[offset] = reason
         else:
-            next_ms = self._engine.tries(offset).due_ms
+            next_ms = self._engine.attempts_of(offset).due_ms
         if self._health.has_outage and not was_outage:
             group = self.source.group
             log.error(
@@ -309,24 +332,24 @@ class Dispatcher:
             self.lines.write(logging.WARNING, text, hot[1], hot[0][:KEY_SHOWN].decode(errors="backslashreplace"))
         return hot is not None
 
-    def returned(self, offset: int) -> None:
+    def on_cancel(self, offset: int) -> None:
         """Report that a record was not handled, and that this does not count as an attempt."""
-        self._engine.returned(offset)
+        self._engine.on_cancel(offset)
         self._signal_change()
 
-    def abandoned(self, offset: int, *, alone: bool) -> None:
+    def on_abandon(self, offset: int, *, alone: bool) -> None:
         """Report that a record's consumer ended without a result for it.
 
         Args:
             alone: The consumer had no other record.
         """
-        if self._engine.abandoned(offset, self._clock.now_ms(), alone=alone):
+        if self._engine.on_abandon(offset, self._clock.now_ms(), alone=alone):
             self._writer.reasons[offset] = BROKEN_OFF
         self._signal_change()
 
     def has_waited_only_for_store(self, offset: int) -> bool:
         """Return whether a record that has failed has used no attempt, because its large value was unreachable."""
-        tries = self._engine.tries(offset)
+        tries = self._engine.attempts_of(offset)
         return tries.how == STORE_OUTAGE and not tries.counted
 
     def is_finished(self, offset: int) -> bool:

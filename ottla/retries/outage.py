@@ -58,7 +58,7 @@ class Outage:
         self._pause_s = INITIAL_BACKOFF_S
         self._failed_s = self._logged_s = float("-inf")
 
-    def failed(self, error: BaseException, now_s: float) -> float:
+    def on_failure(self, error: BaseException, now_s: float) -> float:
         """Note a failed attempt. Returns how many seconds to wait."""
         if now_s - self._failed_s > RESET_AFTER_S:
             self._pause_s, self._logged_s = INITIAL_BACKOFF_S, float("-inf")
@@ -88,7 +88,7 @@ async def through_outages(
         except BaseException as error:
             if not is_outage(error):
                 raise
-            pause_s = outage.failed(error, asyncio.get_running_loop().time())
+            pause_s = outage.on_failure(error, asyncio.get_running_loop().time())
         else:
             return
         try:

@@ -174,7 +174,7 @@ class PartitionWorker:
         position = self.dispatcher.position
         return None if position == self._committed else position
 
-    def committed(self, position: tuple[int, str]) -> None:
+    def on_commit(self, position: tuple[int, str]) -> None:
         """Note that the group has committed a position."""
         self._committed = position
 
@@ -194,7 +194,7 @@ class PartitionWorker:
             except BaseException as error:
                 if not _is_transient(error):
                     raise
-                pause_s = outage.failed(error, loop.time())
+                pause_s = outage.on_failure(error, loop.time())
                 if on_error is not None:
                     on_error(error)
             await self._until_leaving(pause_s)

@@ -30,7 +30,7 @@ class RecordLogLines:
         if self._written <= LINES_MAX:
             log.log(level, "%s: " + text, self._about, *details)
 
-    def given_up(self, offset: int, attempts: int, reason: object) -> None:
+    def write_given_up(self, offset: int, attempts: int, reason: object) -> None:
         """Write that a record is given up. An app never leaves this line out."""
         text = "the record at %d is given up after %d attempts: %s"
         if self._in_app:

@@ -129,7 +129,7 @@ class RetryLog:
         """Return a record that waits here, as it was in the source except for its offset. Raises RecordGoneError."""
         return original(await self._copies.record(at))
 
-    async def redriven(self) -> tuple[bytes | None, Redrive]:
+    async def next_redrive(self) -> tuple[bytes | None, Redrive]:
         """Wait for the next dead letters that a user redrives, and return them with their key. Raises FencedError."""
         while True:
             while self._seen:

@@ -1,4 +1,10 @@
-"""Delivers the records of one partition and tracks which are in flight."""
+"""Connects the retry engine of one partition to a client of Consume or Pull.
+
+A background task reads the partition and feeds the engine, as far as the memory budget allows. `deliver` asks the
+engine for calls, and each becomes a record in flight with an ack id. A record that waits in the retry log is not in
+memory, so a second task reads it first. A delivery ends with an ack, a nack, the end of its client, or `drain`, and
+each of these is reported to the engine, which decides what follows (`ottla/retries/core/engine.py`).
+"""
 
 import asyncio
 import logging
@@ -25,10 +31,11 @@ from ottla.retries.record_lookup import size_of
 log = get_logger("consumers")
 
 READ_AHEAD_RECORDS = 100
-"""With this many undelivered records in memory, more are read only when none of them may be delivered."""
+"""With this many undelivered records in memory, the partition reads on only if all of them wait for their keys."""
 FETCH_AHEAD_BYTES = 64 << 10
-"""How much of its due records a partition reads before they are delivered. It may have hundreds of large ones."""
+"""How many bytes a partition reads from its retry log before they are delivered. Hundreds of records may be due."""
 MAX_WITHHELD_PER_STEP = 100
+"""How many expired or undecodable records one `deliver` handles, so that it does not block the event loop."""
 REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
 NACKED = FailureReason(message="not acknowledged by its consumer")
 
@@ -105,6 +112,7 @@ class InFlightRecords:
         self._memory = memory
         self._consumer = GroupConsumer(dispatcher.source.group, queue)
         self._counted_bytes = 0
+        """What the memory budget has counted for this partition; -1 after `release`."""
         memory.add_partition()
         self._queue = queue
         self._in_flight: dict[str, DeliveredRecord] = {}
@@ -117,10 +125,10 @@ class InFlightRecords:
         self._changed, self._empty = asyncio.Event(), asyncio.Event()
         self._closed = False
         self._found_nothing = False
-        """Whether the client has asked for a record in vain since the last read."""
+        """Whether `deliver` has run out of records since the last read of the partition."""
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        # Not in the consumer's TaskGroup, where an error would end all its partitions. `drain` cancels this task, and
-        # its error reaches the partition's worker through `failed`.
+        # This task is not in the consumer's TaskGroup, because an error there would end all of its partitions. `drain`
+        # cancels the task, and `failed` passes its error to the partition's worker.
         self._feeding: asyncio.Task[None] | None = asyncio.get_running_loop().create_task(self._feed())
         self._feeding.add_done_callback(self._on_task_done)
 
@@ -131,12 +139,12 @@ class InFlightRecords:
 
     @property
     def is_exhausted(self) -> bool:
-        """Return whether `deliver` has found nothing, and no record is on its way from the log or the retry log."""
+        """Return whether there is certainly nothing to deliver now, so that Pull may send an empty response."""
         has_read_all = self._reader.is_at_end or not self._has_room
         return self._closed or (self._found_nothing and has_read_all and self.dispatcher.running == self.busy)
 
     def wake(self) -> None:
-        """Check for records to deliver, and whether `drain` may end."""
+        """Tell the client's queue, the feeding task and `drain` that something has changed."""
         if not self._in_flight:
             self._empty.set()
         self._update_memory()
@@ -145,7 +153,10 @@ class InFlightRecords:
             self._queue.mark_ready(self)
 
     def deliver(self, max_records: int, max_bytes: int) -> list[DeliveredRecord]:
-        """Return the next records that may be delivered. Only the last may exceed `max_bytes` or have to be alone."""
+        """Return the next records, which are now in flight.
+
+        The list ends with the record that reaches `max_bytes`, or with one that must be delivered alone.
+        """
         deliveries: list[DeliveredRecord] = []
         total_bytes = 0
         max_records, max_bytes = min(max_records, self._limit.free_records), min(max_bytes, self._limit.free_bytes)
@@ -172,32 +183,32 @@ class InFlightRecords:
 
     def _begin_calls(self) -> Iterator[tuple[HandlerCall, Record]]:
         withheld = 0
-        # Each record that is not delivered wakes this partition again, so it may stop after some.
+        # Stopping early loses nothing: each withheld record makes the dispatcher wake this partition again.
         while not self._closed and withheld < MAX_WITHHELD_PER_STEP:
             if self._fetched:
-                run, record = self._fetched.popleft()
+                call, record = self._fetched.popleft()
                 self._fetched_bytes -= size_of(record)
-            elif (call := self.dispatcher.begin_call()) is None:
+            elif (new_call := self.dispatcher.begin_call()) is None:
                 if not self._found_nothing:
                     self._found_nothing = True
                     self._changed.set()
                 break
-            elif (buffered := self.dispatcher.buffered_record(call.offset)) is None:
-                self._unfetched.append(call)
+            elif (buffered := self.dispatcher.buffered_record(new_call.offset)) is None:
+                self._unfetched.append(new_call)
                 continue
             else:
-                run, record = call, buffered
-            if record.headers and self.dispatcher.expire(record, run):
-                self.dispatcher.lines.write(logging.INFO, "the record at %d has expired", run.offset)
+                call, record = new_call, buffered
+            if record.headers and self.dispatcher.expire(record, call):
+                self.dispatcher.lines.write(logging.INFO, "the record at %d has expired", call.offset)
                 self._queue.counters.expired += 1
                 withheld += 1
             elif record.headers and self.dispatcher.give_up_placeholder(record):
                 withheld += 1
             else:
-                yield run, record
+                yield call, record
 
     async def _fetch_due_records(self) -> None:
-        """Read the next records that wait for their retries. Most are neighbours, and share a read of the log."""
+        """Read the records of `_unfetched` from the retry log. Most are adjacent, so one read serves many."""
         while self._unfetched and self._fetched_bytes < FETCH_AHEAD_BYTES:
             call = self._unfetched[0]
             try:
@@ -209,7 +220,7 @@ class InFlightRecords:
                     offset=call.offset,
                     reason=str(error),
                 )
-                self.dispatcher.succeeded(call.offset)
+                self.dispatcher.on_success(call.offset)
             else:
                 self._fetched.append((call, record))
                 self._fetched_bytes += size_of(record)
@@ -223,12 +234,12 @@ class InFlightRecords:
     def acknowledge(self, ack_id: str) -> bool:
         """Acknowledge a record. Call `wake` after the last one of a request. Raises InvalidRequestError.
 
-        Returns False if this delivery no longer counts because the record was delivered again since.
+        Returns False if the ack is too late: its delivery has ended, and the record is still unfinished.
         """
         delivery = self._in_flight.pop(ack_id, None)
         if delivery is None:
             return self.dispatcher.is_finished(parse_ack_id(ack_id).offset)
-        self.dispatcher.succeeded(delivery.record.offset)
+        self.dispatcher.on_success(delivery.record.offset)
         self._limit.refund(delivery.size)
         return True
 
@@ -242,32 +253,34 @@ class InFlightRecords:
         if delivery is None:
             return False
         expires_ms = expires_at_ms(delivery.record.headers)
-        # The next delivery may come from another consumer: that of Pull ends whenever its group is idle.
-        failure = Failure(reject, after_ms, kept=self.dispatcher.by_key, expires_ms=expires_ms)
-        self.dispatcher.failed(delivery.record.offset, REJECTED if reject else NACKED, failure)
+        # The nack is logged, because another engine may make the next delivery. Pull closes its engine whenever the
+        # group is idle.
+        failure = Failure(reject, after_ms, is_logged=self.dispatcher.by_key, expires_ms=expires_ms)
+        self.dispatcher.on_failure(delivery.record.offset, REJECTED if reject else NACKED, failure)
         self._end_delivery(delivery)
         return True
 
     def return_unprocessed(self, ack_id: str) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
         if (delivery := self._in_flight.get(ack_id)) is not None:
-            self.dispatcher.returned(delivery.record.offset)
+            self.dispatcher.on_cancel(delivery.record.offset)
             self._end_delivery(delivery)
 
     def nack_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
         """Count a record that its client cannot receive as a failed delivery."""
-        failure = Failure(kept=True)
-        self.dispatcher.failed(delivery.record.offset, FailureReason(message=reason), failure)
+        failure = Failure(is_logged=True)
+        self.dispatcher.on_failure(delivery.record.offset, FailureReason(message=reason), failure)
         self._end_delivery(delivery)
 
     def abandon(self, unsent: DeliveredRecord | None, *, alone: bool) -> None:
         """End deliveries to a client that has disconnected.
 
-        All its records count as delivered except `unsent`. `alone` says that it had only one record.
+        `unsent` never reached the client, so it stays in flight, and `drain` returns it without counting a delivery.
+        `alone` says that the client had only one record.
         """
         for delivery in tuple(self._in_flight.values()):
             if delivery is not unsent:
-                self.dispatcher.abandoned(delivery.record.offset, alone=alone)
+                self.dispatcher.on_abandon(delivery.record.offset, alone=alone)
                 self._end_delivery(delivery)
 
     def _end_delivery(self, delivery: DeliveredRecord) -> None:
@@ -292,15 +305,15 @@ class InFlightRecords:
                     partition=str(self.dispatcher.source),
                     records=len(self._in_flight),
                 )
-        runs = (*self._unfetched, *(run for run, _ in self._fetched))
+        calls = (*self._unfetched, *(call for call, _ in self._fetched))
         in_flight, self._in_flight = self._in_flight, {}
         self._unfetched.clear()
         self._fetched.clear()
         self._fetched_bytes = 0
         for delivery in in_flight.values():
             self._limit.refund(delivery.size)
-        for offset in (*(run.offset for run in runs), *(sent.record.offset for sent in in_flight.values())):
-            self.dispatcher.returned(offset)
+        for offset in (*(call.offset for call in calls), *(sent.record.offset for sent in in_flight.values())):
+            self.dispatcher.on_cancel(offset)
 
     def release(self) -> None:
         """Release the memory of the records after `drain`, when nothing more is written for the partition."""
@@ -324,7 +337,7 @@ class InFlightRecords:
 
     @property
     def _has_read_ahead(self) -> bool:
-        """Return whether enough records wait. A backlog stays in the log, where it takes no memory."""
+        """Return whether enough records are in memory. The rest of a backlog stays in the log."""
         undelivered = len(self.dispatcher.buffered.by_offset) - len(self._in_flight)
         return undelivered >= READ_AHEAD_RECORDS and not self._found_nothing
 
@@ -359,14 +372,14 @@ class InFlightRecords:
             await asyncio.sleep(0)
 
     def _check_stall(self) -> None:
-        """Log if only the budget keeps a client from new records, because its earlier ones wait for their retries."""
+        """Report a client that gets nothing because its nacked records have used up its share of the memory."""
         if self._found_nothing and not self._in_flight and self.dispatcher.has_retries and not self._is_within_budget:
-            # The wait may take hours, and no budget counts the rest of the last read.
+            # The stall may last for hours, so free the reader's buffer, which the budget does not count.
             self._reader.drop_unread()
             self._memory.report_stall(self._consumer)
 
     def _admitted(self, records: Sequence[Record]) -> Sequence[Record]:
-        """Return the records, or none if other partitions have taken the memory while this one waited for them."""
+        """Return the records of a read. If the memory was used up during the read, return none, and read them later."""
         if records and self._memory.is_excessive(self._consumer):
             self._reader.rewind(records[0].offset)
             return ()

@@ -147,7 +147,7 @@ class OffsetCommitter:
             codes = await self._commit([offset for *_, offset in changed])
             for (worker, partition, acks, offset), code in zip(changed, codes, strict=True):
                 if not code:
-                    worker.committed(offset[2:])
+                    worker.on_commit(offset[2:])
                     self._confirm_acks(partition, acks)
         if ErrorCode.STALE_MEMBER_EPOCH in codes:
             # A rebalance has raised the member's epoch. The client may send nothing that causes another commit.

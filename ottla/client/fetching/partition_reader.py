@@ -389,7 +389,7 @@ class PartitionReader:
             # A missing or damaged object is retried like an outage, but needs an operator.
             self.last_error = error
             reason = ClientError(f"offset {position.next_offset} of {where.topic}-{where.partition}: {error}")
-            self._storage_outage.failed(reason, asyncio.get_running_loop().time())
+            self._storage_outage.on_failure(reason, asyncio.get_running_loop().time())
         self._view.learn(*where, error)
         self._needs_subscription.set()
 

@@ -66,6 +66,6 @@ class ValueDownload:
             self._result = record._replace(value=value, headers=headers)
         except ClaimCheckError as error:
             if error.retriable:
-                await asyncio.sleep(self._outage.failed(error, asyncio.get_running_loop().time()))
+                await asyncio.sleep(self._outage.on_failure(error, asyncio.get_running_loop().time()))
             self._result = error
         self._ended.set()

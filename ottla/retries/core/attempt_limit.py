@@ -9,9 +9,9 @@ UNLIMITED_PAUSE_MS = 1000
 """Replaces a delay of 0 while the number of attempts is unlimited."""
 
 
-def is_proven(item: PendingRecord, health: HandlerHealth) -> bool:
+def is_proven(record: PendingRecord, health: HandlerHealth) -> bool:
     """Return whether other keys have succeeded since a record first failed."""
-    return item.tries.proven or health.has_succeeded_since(item.tries.failed_ms, item.successes_before)
+    return record.tries.proven or health.has_succeeded_since(record.tries.failed_ms, record.successes_before)
 
 
 class AttemptLimit:
@@ -21,47 +21,47 @@ class AttemptLimit:
         self._retry = retry
         self._detects_outages = retry.outage_timeout_ms > 0
 
-    def note_success(self, item: PendingRecord, health: HandlerHealth) -> bool:
+    def note_success(self, record: PendingRecord, health: HandlerHealth) -> bool:
         """Note the first success of another key, also for later owners. A record that has used up its attempts before
         gets them again, because they may have failed in an outage. Returns whether it does.
         """
-        tries = item.tries
-        if tries.proven or not is_proven(item, health):
+        tries = record.tries
+        if tries.proven or not is_proven(record, health):
             return False
         # The retry log stores `proven`, so this happens once.
         is_renewed = self._detects_outages and tries.calls >= self._retry.attempts
-        item.tries = tries._replace(proven=True, excused=tries.calls if is_renewed else tries.excused)
+        record.tries = tries._replace(proven=True, excused=tries.calls if is_renewed else tries.excused)
         return is_renewed
 
-    def note_failure(self, item: PendingRecord, failure: Failure, health: HandlerHealth, now_ms: int) -> None:
+    def note_failure(self, record: PendingRecord, failure: Failure, health: HandlerHealth, now_ms: int) -> None:
         """Add a failed call to a record's attempts. `excuse` may take it back."""
         if failure.store_outage and self._detects_outages:
             # The successes of records that need no store say nothing about this one.
-            tries = item.tries.failed(now_ms, failure.reason)
-            item.tries = tries._replace(excused=tries.excused + 1, how=STORE_OUTAGE)
+            tries = record.tries.after_failure(now_ms, failure.reason)
+            record.tries = tries._replace(excused=tries.excused + 1, how=STORE_OUTAGE)
             return
-        if 0 < item.tries.calls <= item.tries.crashes:
+        if 0 < record.tries.calls <= record.tries.crashes:
             # All earlier calls have ended with their process. Successes since then say nothing about this exception.
-            item.tries = item.tries._replace(failed_ms=NOT_YET, proven=False)
-        if item.tries.failed_ms < 0:
-            item.successes_before = health.successes
+            record.tries = record.tries._replace(failed_ms=NOT_YET, proven=False)
+        if record.tries.failed_ms < 0:
+            record.successes_before = health.successes
         # A call that began before the first success is not one of the new attempts.
-        is_early = self.note_success(item, health) and item.successes_at_call <= item.successes_before
-        item.tries = item.tries.failed(now_ms, failure.reason)
+        is_early = self.note_success(record, health) and record.successes_at_call <= record.successes_before
+        record.tries = record.tries.after_failure(now_ms, failure.reason)
         if is_early:
-            self.excuse(item)
+            self.excuse(record)
 
-    def excuse(self, item: PendingRecord) -> None:
+    def excuse(self, record: PendingRecord) -> None:
         """Do not count a record's last failure, because it happened in an outage."""
-        if not item.tries.how:
-            item.tries = item.tries._replace(excused=item.tries.excused + 1, how=OUTAGE)
+        if not record.tries.how:
+            record.tries = record.tries._replace(excused=record.tries.excused + 1, how=OUTAGE)
 
-    def is_given_up(self, item: PendingRecord, health: HandlerHealth, now_ms: int, undecodable: bool = False) -> bool:
+    def is_given_up(self, record: PendingRecord, health: HandlerHealth, now_ms: int, undecodable: bool = False) -> bool:
         """Return whether a record is given up that has failed, or has crashed its process.
 
         It is, if it has no attempts left and the handler works for other keys, or after the outage timeout.
         """
-        tries, retry = item.tries, self._retry
+        tries, retry = record.tries, self._retry
         is_its_fault = tries.proven and not health.is_outage and tries.how != STORE_OUTAGE
         if is_its_fault and (undecodable or tries.counted >= retry.attempts):
             return True
@@ -71,9 +71,9 @@ class AttemptLimit:
         """Return whether a record's next call has to show if it is the one that ends its consumers."""
         return tries.how == ABANDONED and tries.calls + 1 >= self._retry.attempts
 
-    def pause_ms(self, item: PendingRecord, failure: Failure) -> int:
+    def pause_ms(self, record: PendingRecord, failure: Failure) -> int:
         """Return the delay before the next call of a record that has failed."""
-        tries = item.tries
+        tries = record.tries
         pause_ms = self._retry.backoff.after(tries.calls) if failure.after_ms is None else failure.after_ms
         is_unlimited = tries.how in (OUTAGE, STORE_OUTAGE) or tries.counted >= self._retry.attempts
         return pause_ms or (UNLIMITED_PAUSE_MS if is_unlimited and not failure.in_batch else 0)

@@ -1,8 +1,32 @@
 """Decides for one partition of a group which record runs next, which ones go to the retry log, and what to commit.
 
-The engine is told what has happened and says what to do: `begin_call` returns calls of the handler, `take` returns what
-to write. One record of each key runs at a time, and only after all earlier records of its key are finished, those in
-the retry log included.
+The engine does no I/O. `Dispatcher` reports events to its `on_...` methods, gets the next call of the handler from
+`begin_call`, and the next writes from `take_actions`. On a node, a "call of the handler" is a delivery to a gRPC
+client, an ack is a success, and a nack is a failure. The *source* is the topic that the group consumes.
+
+The life of one record (`key_queue.py` defines the states):
+
+1. `on_fetch` adds it. It waits until all earlier records of its key are finished, including those in the retry log.
+2. `begin_call` gives it a slot and returns its call. Most records now succeed (`on_success`) and are finished, without
+   any write. `position` then lets the group commit beyond them.
+3. After `on_failure`, it waits until its next attempt is due. A short wait happens in memory. For a long one, or after
+   several attempts, the record and all later ones of its key are copied to the retry log (`StoreForRetry`). When
+   `on_write` confirms the copy, the group can commit beyond the record, so other keys are not held up.
+4. Each attempt at a record in the retry log is written there before the handler is called (`StoreAttempt`). If the
+   process crashes, the next owner of the partition finds an attempt without a result. Any record that was running may
+   be the cause, so the attempt does not count yet. After two such crashes the record runs alone, and then it counts.
+5. A success resolves the record in the retry log (`ResolveRetry`). If it has no attempts left instead, it is copied to
+   the dead-letter topic (`SendToDeadLetters`), and resolved after that write. Then the next record of its key may run.
+
+A crash during a first attempt leaves no trace in the retry log. So if several owners in a row have made no progress,
+the next one handles records one at a time, and logs each attempt as in step 4. A node does not run the handlers, so it
+counts no crashes. It reports a client that disconnects with records in flight to `on_abandon`.
+
+These must never happen:
+
+- A record runs before an earlier one of its key is finished, except together with it in one batch.
+- The group commits beyond a record that is neither finished nor in the retry log.
+- A record reaches the retry log while an earlier one of its key is only in memory. The next owner would skip that one.
 """
 
 from collections import deque
@@ -22,7 +46,7 @@ from ottla.retries.core.attempts import CRASHES_TOGETHER, Attempts
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.held_records import HeldRecords
-from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, AfterDeadLetter, PendingRecord
+from ottla.retries.core.key_queue import IN_MEMORY, IN_RETRY_LOG, RUNNING, STARTING, AfterDeadLetter, PendingRecord
 from ottla.retries.core.key_scheduler import WAITING_MAX, HandlerLimits, KeyScheduler
 from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.pending_writes import PendingWrites
@@ -52,23 +76,29 @@ class RetryEngine:
         health: HandlerHealth | None = None,
         calls: PartitionCalls | None = None,
     ) -> None:
-        """All partitions of a handler share `health`. `calls` belongs to the process that runs the handlers. It is
-        None if they run elsewhere, so that the end of this process makes no record suspicious.
+        """Continue from the group's `committed` offset and its `metadata`.
+
+        All partitions of a handler share `health`. `calls` counts this partition's calls in an app. A node passes None:
+        its clients run the handlers, so no record can have crashed the node.
         """
         self._retry = retry
         self._attempt_limit = AttemptLimit(retry)
         self._retry_state = retry_state
         self._limits = limits or HandlerLimits()
         self._health = health or HandlerHealth(retry)
-        self._chosen: dict[int, HandlerHealth] = {}
+        self._chosen_health: dict[int, HandlerHealth] = {}
         """The health of the handler that a filter has chosen, by the offset of the running record."""
-        self._crashes_count = calls is not None
+        self._counts_crashes = calls is not None
         self._records = PendingRecords()
         self._progress = SourceProgress(committed, metadata)
         self._writes = PendingWrites()
         self._attempt_logged: deque[PendingRecord] = deque()
-        crashes_unseen = retry_state.claims_in_vain >= CRASHES_TOGETHER and not retry_state.has_suspects
-        serial_records = min(self._limits.window, SERIAL_RECORDS) if self._crashes_count and crashes_unseen else 0
+        has_unexplained_crashes = (
+            retry_state.claims_without_progress >= CRASHES_TOGETHER and not retry_state.has_suspects
+        )
+        serial_records = (
+            min(self._limits.window, SERIAL_RECORDS) if self._counts_crashes and has_unexplained_crashes else 0
+        )
         self._calls = calls or PartitionCalls()
         self._scheduler = KeyScheduler(self._limits, self._health, self._calls, serial_records)
         self._moves = RecordMoves(
@@ -76,27 +106,27 @@ class RetryEngine:
         )
         self._moves.restore()
         retry_state.keep_only_from(committed)
-        self._first = FirstAttempts(self._records, self._moves)
+        self._first_attempts = FirstAttempts(self._records, self._moves)
         self._held = HeldRecords(self._progress, self._scheduler) if self._limits.exact_commits else None
 
     # Actions.
 
     def begin_call(self, now_ms: int) -> HandlerCall | None:
         """Return the next call of the handler, if one may begin now."""
-        first, held = self._first, self._held
+        first_attempts, held = self._first_attempts, self._held
         if self._health.is_outage or (held and self._progress.is_full):
-            first.move_all()
+            first_attempts.move_all()
         while True:
             if (self._attempt_logged or self._scheduler.has_keys) and (call := self._begin_queued(now_ms)):
                 return call
             if held and held.release_next():
                 continue
-            if not first.waiting or not self._calls.has_slot(self._limits.concurrency):
+            if not first_attempts.waiting or not self._calls.has_slot(self._limits.concurrency):
                 return None
             if self._limits.together:
-                self._scheduler.first(first.move_next().queue)
-            elif (offset := first.begin_next(now_ms)) is None:
-                first.move_next()
+                self._scheduler.allow_next_in_batch(first_attempts.move_next().queue)
+            elif (offset := first_attempts.begin_next(now_ms)) is None:
+                first_attempts.move_next()
             else:
                 self._calls.add_running()
                 return tuple.__new__(HandlerCall, (offset, 1, None, False))
@@ -106,50 +136,60 @@ class RetryEngine:
         """How many records `begin_batch` would return. If there are none, `begin_call` may still return some."""
         if self._records.has_queues or self._health.is_outage or not self._calls.has_slot(1):
             return 0
-        return min(len(self._first.waiting), self._limits.concurrency)
+        return min(len(self._first_attempts.waiting), self._limits.concurrency)
 
     def begin_batch(self, now_ms: int) -> range:
-        """Return the offsets of records that get their first attempt in one call; much faster than `begin_call` for
-        each.
-        """
+        """Return the offsets of records that get their first attempt in one call. It is faster than `begin_call`."""
         count = self.next_batch_size
         if not count:
             return range(0)
         self._calls.add_running(count)
-        return self._first.begin_batch(count, now_ms)
+        return self._first_attempts.begin_batch(count, now_ms)
 
     def _begin_queued(self, now_ms: int) -> HandlerCall | None:
         if self._attempt_logged:
             return self._call(self._attempt_logged.popleft())
-        while (item := self._scheduler.next(now_ms)) is not None:
-            if self._held and self._held.hold(item):
+        while (record := self._scheduler.next_record(now_ms)) is not None:
+            if self._held and self._held.hold(record):
                 continue
-            if item.tries.crashes:
-                self._attempt_limit.note_success(item, self._health)
-                if self._attempt_limit.is_given_up(item, self._health, now_ms):
-                    self._scheduler.share(item)
-                    self._moves.give_up(item)
+            if record.tries.crashes:
+                self._attempt_limit.note_success(record, self._health)
+                if self._attempt_limit.is_given_up(record, self._health, now_ms):
+                    self._scheduler.allow_other_calls(record)
+                    self._moves.give_up(record)
                     continue
-            # Of records that are handled one by one, only the last can be the cause of a crash.
-            crashes = max(item.tries.crashes, self._scheduler.is_serial) + 1 if self._crashes_count else 0
-            if not self._scheduler.take_slot(item, now_ms):
-                return self._call(item)
-            due_ms = now_ms + self._retry.backoff.after(item.tries.calls + 1)
-            self._writes.begin_attempt(item, item.tries.begun(now_ms, due_ms, alone=item.alone, crashes=crashes))
+            crashes = self._crashes_after_next_crash(record)
+            must_log_attempt = self._scheduler.take_slot(record, now_ms)
+            if not must_log_attempt:
+                return self._call(record)
+            due_ms = now_ms + self._retry.backoff.after(record.tries.calls + 1)
+            self._writes.begin_attempt(
+                record, record.tries.before_call(now_ms, due_ms, alone=record.alone, crashes=crashes)
+            )
         return None
 
-    def _call(self, item: PendingRecord) -> HandlerCall:
-        item.called, item.successes_at_call = True, self._health.successes
+    def _crashes_after_next_crash(self, record: PendingRecord) -> int:
+        """Return the `Attempts.crashes` that the next owner must see if the process crashes during the next call."""
+        if not self._counts_crashes:
+            return 0
+        if self._scheduler.is_serial:
+            # No other record of the partition is running, so one crash is enough to make this one run alone.
+            return max(record.tries.crashes + 1, CRASHES_TOGETHER)
+        return record.tries.crashes + 1
+
+    def _call(self, record: PendingRecord) -> HandlerCall:
+        assert record.state is STARTING, (record.offset, record.state)
+        record.state, record.successes_at_call = RUNNING, self._health.successes
         if self._limits.together:
-            self._scheduler.first(item.queue)
-        tries = item.tries
+            self._scheduler.allow_next_in_batch(record.queue)
+        tries = record.tries
         alone = self._attempt_limit.must_be_alone(tries)
         # This is what HandlerCall(...) does, in a third of the time.
-        return tuple.__new__(HandlerCall, (item.offset, tries.calls + 1, item.place, alone))
+        return tuple.__new__(HandlerCall, (record.offset, tries.calls + 1, record.place, alone))
 
-    def take(self) -> list[RetryAction]:
+    def take_actions(self) -> list[RetryAction]:
         """Return what to write, in this order. Each action is returned once."""
-        return self._writes.take()
+        return self._writes.take_actions()
 
     @property
     def has_actions(self) -> bool:
@@ -177,8 +217,9 @@ class RetryEngine:
         return self.waiting >= WAITING_MAX or self._progress.unfinished >= self._limits.window
 
     def position(self) -> tuple[int, str]:
-        """Return what to commit: the first unfinished offset, and as metadata the finished records beyond it and what
-        waits for a retry.
+        """Return the offset to commit, which is the first unfinished one, and the commit's metadata.
+
+        The metadata lists the finished records beyond that offset, and summarizes those that wait for a retry.
         """
         return self._progress.position(
             RetrySummary(self.waiting_for_retry, self._scheduler.next_retry_ms, self.is_outage)
@@ -196,20 +237,21 @@ class RetryEngine:
 
     # Events.
 
-    def fetched(self, records: Sequence[tuple[int, bytes | None, int]]) -> bool:
+    def on_fetch(self, records: Sequence[tuple[int, bytes | None, int]]) -> bool:
         """Add records of the source in their order: offset, key, and when they are due, 0 for at once.
 
-        Returns True if all of them have to be handled. Otherwise `needs` says which.
+        Returns True if the caller must keep all of them in memory. Otherwise, ask `needs` for each: an earlier owner
+        may have finished some, or copied them to the retry log.
         """
         if not records:
             return True
         offsets, keys, dues_ms = zip(*records, strict=True)
-        # Retries and new records take turns only in the queues of the scheduler.
+        # `FirstAttempts` is the fast path. It knows no due times, and would let new records starve the retries.
         may_wait = any(dues_ms) or self.waiting_for_retry or self._scheduler.is_serial
         if not may_wait and offsets[0] > self._retry_state.last_offset and self._progress.fetch_consecutive(offsets):
-            self._first.add_waiting(offsets[0], keys)
+            self._first_attempts.add_waiting(offsets[0], keys)
             return True
-        self._first.move_all()
+        self._first_attempts.move_all()
         self._add_to_queues(records)
         return False
 
@@ -221,203 +263,205 @@ class RetryEngine:
         for offset, key, due_ms in records:
             if not self._progress.fetch(offset):
                 continue
-            if self._retry_state.is_over(offset, key):
+            if self._retry_state.has_left_source(offset, key):
                 self._progress.finish(offset)
                 continue
-            item = self._records.add(offset, key)
+            record = self._records.add(offset, key)
             if due_ms:
-                item.tries = Attempts(due_ms=due_ms)
+                record.tries = Attempts(due_ms=due_ms)
             tried = self._retry_state.tried.get(offset)
             if tried is not None:
-                item.tries = tried.inherited()
-                if item.tries.calls >= self._retry.in_memory and not item.queue.in_retry_log:
-                    item.queue.in_retry_log = True
-                    self._moves.settle(item.queue)
+                record.tries = tried.for_next_owner()
+                if record.tries.calls >= self._retry.in_memory and not record.queue.in_retry_log:
+                    record.queue.in_retry_log = True
+                    self._moves.store_and_schedule(record.queue)
                     continue
-            self._moves.arrive(item)
+            self._moves.on_fetch(record)
 
-    def handler_chosen(self, offset: int, number: int) -> None:
+    def on_handler_chosen(self, offset: int, number: int) -> None:
         """Note which handler a filter has chosen for a running record.
 
         Args:
             number: In `HandlerHealth.by_handler`.
         """
-        health = self._chosen[offset] = self._health.by_handler[number]
-        if (item := self._records.get(offset)) is not None:
-            item.successes_at_call = health.successes
+        health = self._chosen_health[offset] = self._health.by_handler[number]
+        if (record := self._records.get(offset)) is not None:
+            record.successes_at_call = health.successes
 
-    def succeeded(self, offset: int) -> None:
-        """Note that the handler returned."""
-        call = self._first.end_call(offset)
+    def on_success(self, offset: int) -> None:
+        """Record that the handler has returned, or the client has acked."""
+        call = self._first_attempts.end_call(offset)
         if call is None:
-            self._queued_succeeded(self._records[offset])
+            self._on_queued_success(self._records[offset])
             return
-        self._calls.end()
+        self._calls.end_call()
         self._progress.finish(offset)
-        self._health.succeeded(call[1])
-        if offset in self._chosen:
-            self._chosen.pop(offset).succeeded(call[1])
+        self._health.on_success(call[1])
+        if offset in self._chosen_health:
+            self._chosen_health.pop(offset).on_success(call[1])
 
-    def skipped(self, offset: int) -> None:
+    def on_skip(self, offset: int) -> None:
         """Note that a record is finished without a call of the handler, which says nothing about an outage."""
         self._finish(self._end_unsuccessful(offset))
 
-    def batch_succeeded(self, offsets: range) -> None:
+    def on_batch_success(self, offsets: range) -> None:
         """Note that the handler returned for all records of `begin_batch`."""
-        keys, began_ms = self._first.end_batch()
+        keys, began_ms = self._first_attempts.end_batch()
         if not keys:
             for offset in offsets:
-                self.succeeded(offset)
+                self.on_success(offset)
             return
-        self._calls.end(len(keys))
+        self._calls.end_call(len(keys))
         self._progress.finish(offsets.start, len(keys))
-        self._health.succeeded(began_ms)
+        self._health.on_success(began_ms)
 
-    def _queued_succeeded(self, item: PendingRecord) -> None:
-        self._scheduler.end(item)
-        self._health.succeeded(item.began_ms)
-        if item.offset in self._chosen:
-            self._chosen.pop(item.offset).succeeded(item.began_ms)
-        self._finish(item)
+    def _on_queued_success(self, record: PendingRecord) -> None:
+        self._scheduler.end_call(record)
+        self._health.on_success(record.began_ms)
+        if record.offset in self._chosen_health:
+            self._chosen_health.pop(record.offset).on_success(record.began_ms)
+        self._finish(record)
 
-    def _finish(self, item: PendingRecord) -> None:
-        items = item.queue.items
-        behind = items[1] if len(items) > 1 else None
-        if item.stage is IN_RETRY_LOG or item.stored is not None:
-            # Without this, the record would be suspected if another one crashes the process before the next commit.
-            self._writes.resolve(item, Resolution.DONE)
-        if item.stage is HERE or (behind is not None and behind.stage is IN_RETRY_LOG):
-            # The next record need not wait until ResolveRetry is written, because its own StoreAttempt is written after
-            # it.
-            self._moves.over(item)
+    def _finish(self, record: PendingRecord) -> None:
+        records = record.queue.records
+        successor = records[1] if len(records) > 1 else None
+        if record.stage is IN_RETRY_LOG or record.logged_tries is not None:
+            # The retry log shows an attempt without a result. After a crash, the next owner would blame this record.
+            self._writes.resolve(record, Resolution.DONE)
+        if record.stage is IN_MEMORY or (successor is not None and successor.stage is IN_RETRY_LOG):
+            # Usually a record in the retry log stays until `on_write` confirms its ResolveRetry. If the key's next
+            # record is there, too, that is not necessary: its call waits for its StoreAttempt, which is written later.
+            self._moves.remove_finished(record)
 
     def _end_unsuccessful(self, offset: int) -> PendingRecord:
-        self._chosen.pop(offset, None)
-        self._first.move_all()
-        item = self._records[offset]
-        self._scheduler.end(item)
-        return item
+        self._chosen_health.pop(offset, None)
+        self._first_attempts.move_all()
+        record = self._records[offset]
+        self._scheduler.end_call(record)
+        return record
 
-    def failed(self, offset: int, failure: Failure, now_ms: int) -> bool:
-        """Note that the handler raised an exception. Returns whether the record is given up."""
-        health = self._chosen.get(offset, self._health)
-        item = self._end_unsuccessful(offset)
+    def on_failure(self, offset: int, failure: Failure, now_ms: int) -> bool:
+        """Record an exception of the handler, or a nack. Returns whether the record is given up."""
+        health = self._chosen_health.get(offset, self._health)
+        record = self._end_unsuccessful(offset)
         limit = self._attempt_limit
-        limit.note_failure(item, failure, health, now_ms)
+        limit.note_failure(record, failure, health, now_ms)
         # If other keys have succeeded since a record first failed, its failures are no sign of an outage.
-        if failure.after_ms is None and not failure.non_retryable and not is_proven(item, health):
-            health.failed(self._name(item))
-            # The bad records of a rarely chosen handler accumulate. Their retries must not pause the other handlers.
-            if item.tries.calls == 1:
-                self._health.failed(self._name(item))
+        if failure.after_ms is None and not failure.non_retryable and not is_proven(record, health):
+            health.on_failure(self._key_identity(record))
+            # With filters, only first attempts count for the whole topic. Otherwise, the retries of one handler's bad
+            # records would look like an outage, and pause the other handlers.
+            if record.tries.calls == 1:
+                self._health.on_failure(self._key_identity(record))
         if health.is_outage:
-            limit.excuse(item)
-        is_final = failure.non_retryable or item.unwanted
-        if is_final or (not failure.in_batch and limit.is_given_up(item, health, now_ms, failure.undecodable)):
-            self._moves.give_up(item)
+            limit.excuse(record)
+        is_final = failure.non_retryable or record.unwanted
+        if is_final or (not failure.in_batch and limit.is_given_up(record, health, now_ms, failure.undecodable)):
+            self._moves.give_up(record)
             return True
-        pause_ms = limit.pause_ms(item, failure)
-        if failure.expires_ms is not None and item.dead_letter == FROM_SOURCE:
+        pause_ms = limit.pause_ms(record, failure)
+        if failure.expires_ms is not None and record.dead_letter == FROM_SOURCE:
             pause_ms = min(pause_ms, max(0, failure.expires_ms - now_ms))
-        item.tries = item.tries._replace(due_ms=now_ms + pause_ms)
-        if failure.kept or item.stage is IN_RETRY_LOG or item.stored is not None:
-            self._writes.note_attempts(item)
-        self._wait(item)
+        record.tries = record.tries._replace(due_ms=now_ms + pause_ms)
+        if failure.is_logged or record.stage is IN_RETRY_LOG or record.logged_tries is not None:
+            self._writes.note_attempts(record)
+        self._wait_until_due(record)
         return False
 
-    def _name(self, item: PendingRecord) -> Hashable:
+    def _key_identity(self, record: PendingRecord) -> Hashable:
         """Return what distinguishes the record's key from those of other partitions."""
-        return (id(self), item.offset) if item.queue.key is None else item.queue.key
+        return (id(self), record.offset) if record.queue.key is None else record.queue.key
 
     def await_acknowledgment(self, offset: int, *, has_memory: bool) -> int:
         """Note that the handler has returned, and settles the record later.
 
-        Returns how many such records there are if nothing else can be handled before one of them is settled, else 0.
+        Returns 0, unless such records fill the engine and nothing else can run. Then it returns their number.
 
         Args:
             has_memory: Whether more may be fetched.
         """
-        self._first.move_all()
+        self._first_attempts.move_all()
         scheduler = self._scheduler
         scheduler.await_acknowledgment(self._records[offset])
         return scheduler.unacknowledged if scheduler.is_idle and (self._is_full or not has_memory) else 0
 
-    def returned(self, offset: int) -> None:
-        """Note that the caller cancelled the call: it does not count as an attempt."""
-        item = self._end_unsuccessful(offset)
-        if item.stage is IN_RETRY_LOG or item.stored is not None:
-            self._writes.note_attempts(item)
-        self._wait(item)
+    def on_cancel(self, offset: int) -> None:
+        """Record that a call has ended without an attempt, for example because the client never got the record."""
+        record = self._end_unsuccessful(offset)
+        if record.stage is IN_RETRY_LOG or record.logged_tries is not None:
+            self._writes.note_attempts(record)
+        self._wait_until_due(record)
 
-    def abandoned(self, offset: int, now_ms: int, *, alone: bool) -> bool:
+    def on_abandon(self, offset: int, now_ms: int, *, alone: bool) -> bool:
         """Note that a consumer ended without a result for the record. Returns whether the record is given up.
 
-        `alone` says that the consumer had no other record. Otherwise it may never have looked at this one, so the call
-        uses up no attempt. But such calls lead to a call alone, and the record is given up if that is abandoned, too.
+        `alone` says that the consumer had no other record. Only then does the call use up an attempt, because a
+        consumer with several records may never have looked at this one. When a record has had nearly as many calls as
+        it has attempts, it is delivered alone. If that consumer ends, too, the record is given up.
         """
-        item = self._end_unsuccessful(offset)
-        was_suspected = self._attempt_limit.must_be_alone(item.tries)
-        tries = item.tries = item.tries.abandoned(alone=alone)
+        record = self._end_unsuccessful(offset)
+        was_suspected = self._attempt_limit.must_be_alone(record.tries)
+        tries = record.tries = record.tries.after_abandon(alone=alone)
         if alone and (was_suspected or tries.counted >= self._retry.attempts):
-            self._moves.give_up(item)
+            self._moves.give_up(record)
             return True
         if self._attempt_limit.must_be_alone(tries):
             # Other records go first, since this one may end the next consumer, too.
-            item.tries = tries._replace(due_ms=now_ms + self._retry.backoff.after(tries.calls))
-        self._writes.note_attempts(item)
-        self._wait(item)
+            record.tries = tries._replace(due_ms=now_ms + self._retry.backoff.after(tries.calls))
+        self._writes.note_attempts(record)
+        self._wait_until_due(record)
         return False
 
-    def _wait(self, item: PendingRecord) -> None:
+    def _wait_until_due(self, record: PendingRecord) -> None:
         """Have the record wait until it is due: in memory if that is soon, else in the retry log."""
-        tries = item.tries
+        tries = record.tries
         if tries.failed_ms >= 0 and (
             tries.calls >= self._retry.in_memory or tries.due_ms - tries.failed_ms > self._retry.in_memory_ms
         ):
-            item.queue.in_retry_log = True
-        self._moves.settle(item.queue)
+            record.queue.in_retry_log = True
+        self._moves.store_and_schedule(record.queue)
 
-    def written(self, act: RetryAction, at: int) -> None:
+    def on_write(self, action: RetryAction, at: int) -> None:
         """Note that an action was completed.
 
         Args:
             at: The offset of the record in its topic.
         """
-        if isinstance(act, CollectDeadLetters):
+        if isinstance(action, CollectDeadLetters):
             return
-        item = self._records.get(act.offset)
-        if item is None or (isinstance(act, ResolveRetry) and item.dead_letter != act.dead_letter):
+        record = self._records.get(action.offset)
+        if record is None or (isinstance(action, ResolveRetry) and record.dead_letter != action.dead_letter):
             # The record was finished before the action was written.
             return
-        match act:
+        match action:
             case StoreForRetry():
-                self._moves.stored(item, RecordLocation(at))
+                self._moves.on_stored(record, RecordLocation(at))
             case StoreAttempt():
-                if act.begins:
-                    self._attempt_logged.append(item)
+                if action.begins:
+                    self._attempt_logged.append(record)
             case ResolveRetry():
-                if act.how is Resolution.CLOSED:
-                    item.queue.follows = AfterDeadLetter.CLOSED
-                self._moves.over(item)
+                if action.how is Resolution.CLOSED:
+                    record.queue.after_dead_letter = AfterDeadLetter.CLOSED
+                self._moves.remove_finished(record)
             case SendToDeadLetters():
-                self._health.forget(self._name(item))
-                self._moves.given_up(item, follows=act.follows)
+                self._health.forget(self._key_identity(record))
+                self._moves.on_dead_letter_written(record, follows=action.follows)
 
-    def moved(self, offset: int, place: RecordLocation) -> None:
+    def on_copy_moved(self, offset: int, place: RecordLocation) -> None:
         """Note that a record was copied within the retry log."""
-        item = self._records.get(offset)
-        if item is not None and item.stage is IN_RETRY_LOG:
-            item.place = place
+        record = self._records.get(offset)
+        if record is not None and record.stage is IN_RETRY_LOG:
+            record.place = place
 
-    def redriven(self, key: bytes | None, redrive: Redrive) -> None:
+    def on_redrive(self, key: bytes | None, redrive: Redrive) -> None:
         """Apply a record of the retry log that redrives or discards dead letters."""
-        self._first.move_all()
-        self._moves.redriven(key, redrive)
+        self._first_attempts.move_all()
+        self._moves.on_redrive(key, redrive)
 
     def prepare_last_commit(self) -> None:
         """Move the unfinished records to the retry log if a commit could not list the finished ones between them."""
         if self._progress.is_full and not self._limits.exact_commits:
-            self._first.move_all()
+            self._first_attempts.move_all()
             self._moves.store_all()
 
     def close(self) -> None:
@@ -435,47 +479,51 @@ class RetryEngine:
         """Return the records that wait in the retry log, in the order of the source."""
         return self._records.in_retry_log()
 
-    def counted(self) -> Iterator[RetryLogRecord]:
+    def attempt_marks(self) -> Iterator[RetryLogRecord]:
         """Return the attempts at records that are not in the retry log."""
-        return self._records.counted()
+        return self._records.attempt_marks()
 
-    def closed(self) -> Sequence[tuple[bytes, int]]:
+    def closed_keys(self) -> Sequence[tuple[bytes, int]]:
         """Return the keys whose new records go to the dead letters, as in `RetryLogState.closed`."""
-        return self._records.closed()
+        return self._records.closed_keys()
 
     def needs(self, offset: int) -> bool:
         """Return whether a record's data in the source is still needed: to handle it, or to copy it elsewhere."""
-        item = self._records.get(offset)
-        return offset in self._first if item is None else item.stage is not IN_RETRY_LOG
+        record = self._records.get(offset)
+        return offset in self._first_attempts if record is None else record.stage is not IN_RETRY_LOG
 
     def is_finished(self, offset: int) -> bool:
         """Return whether a record was fetched and is finished."""
-        return self._progress.was_fetched(offset) and self._records.get(offset) is None and offset not in self._first
+        return (
+            self._progress.was_fetched(offset)
+            and self._records.get(offset) is None
+            and offset not in self._first_attempts
+        )
 
     def hot_key(self) -> tuple[bytes, int] | None:
         """Return the key that has most of the unfinished records, with their number, if that leaves slots unused."""
-        queue = max(self._records.queues(), key=lambda queue: len(queue.items), default=None)
+        queue = max(self._records.queues(), key=lambda queue: len(queue.records), default=None)
         if queue is None or queue.key is None or not self._calls.has_slot(self._limits.concurrency):
             return None
-        return (queue.key, len(queue.items)) if len(queue.items) > max(1, self.waiting // 2) else None
+        return (queue.key, len(queue.records)) if len(queue.records) > max(1, self.waiting // 2) else None
 
     def place_of(self, offset: int) -> RecordLocation | None:
         """Return where the copy of a record in the retry log is now."""
         return self._records[offset].place
 
-    def tries(self, offset: int) -> Attempts:
+    def attempts_of(self, offset: int) -> Attempts:
         """Return the attempts at an unfinished record that has failed."""
         return self._records[offset].tries
 
     def key_of(self, offset: int) -> bytes | int:
         """Return the key of a record, or its offset if it has none or was finished before its action is written."""
-        item = self._records.get(offset)
-        return offset if item is None else item.queue.name
+        record = self._records.get(offset)
+        return offset if record is None else record.queue.name
 
     @property
     def waiting(self) -> int:
         """The number of unfinished records, in memory and in the retry log."""
-        return len(self._records) + len(self._first)
+        return len(self._records) + len(self._first_attempts)
 
     @property
     def key_bytes(self) -> int:

@@ -8,7 +8,7 @@ busy, or when anything else than a success happens in the partition. Then they m
 from collections import deque
 from collections.abc import Iterable
 
-from ottla.retries.core.key_queue import PendingRecord
+from ottla.retries.core.key_queue import RUNNING, PendingRecord
 from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.record_moves import RecordMoves
 
@@ -88,10 +88,10 @@ class FirstAttempts:
         running = self._running_keys.pop(key, None)
         if running is not None:
             self._move_running(running, *self._running.pop(running))
-        item = self._records.add(self._next, key)
+        record = self._records.add(self._next, key)
         self._next += 1
-        self._moves.arrive(item)
-        return item
+        self._moves.on_fetch(record)
+        return record
 
     def move_all(self) -> None:
         """Move all records to the queues of their keys."""
@@ -109,6 +109,5 @@ class FirstAttempts:
             self._move_running(offset, key, began_ms)
 
     def _move_running(self, offset: int, key: bytes | None, began_ms: int) -> None:
-        item = self._records.add(offset, key)
-        item.runs = item.called = True
-        item.began_ms = began_ms
+        record = self._records.add(offset, key)
+        record.state, record.began_ms = RUNNING, began_ms

@@ -38,7 +38,7 @@ class HandlerHealth:
         """Whether it is an outage for all records, or for those of one handler."""
         return self.is_outage or any(handler.is_outage for handler in self.by_handler)
 
-    def succeeded(self, began_ms: int) -> None:
+    def on_success(self, began_ms: int) -> None:
         """Note that a call has returned that began at this time. This ends an outage."""
         self.successes += 1
         if began_ms > self._success_ms:  # This runs for each record, and `max` is slower.
@@ -47,7 +47,7 @@ class HandlerHealth:
             self._failing.clear()
             self._update_outage()
 
-    def failed(self, key: Hashable) -> None:
+    def on_failure(self, key: Hashable) -> None:
         """Note that a call has raised an exception."""
         if self._detects_outages and len(self._failing) < FAILING_KEYS_MAX:
             self._failing.add(key)

@@ -1,6 +1,6 @@
 """Keeps the finished records within what a commit can list, for clients whose acknowledgements are confirmed."""
 
-from ottla.retries.core.key_queue import HERE, PendingRecord
+from ottla.retries.core.key_queue import IN_MEMORY, PendingRecord
 from ottla.retries.core.key_scheduler import KeyScheduler
 from ottla.retries.core.source_progress import SourceProgress
 
@@ -13,18 +13,22 @@ class HeldRecords:
         self._scheduler = scheduler
         self._held: dict[int, PendingRecord] = {}
 
-    def hold(self, item: PendingRecord) -> bool:
+    def hold(self, record: PendingRecord) -> bool:
         """Hold a record that the scheduler has chosen, if necessary. Returns whether it is held."""
-        if not self._progress.is_full or item.stage is not HERE or self._progress.follows_finished(item.offset):
+        if (
+            not self._progress.is_full
+            or record.stage is not IN_MEMORY
+            or self._progress.follows_finished(record.offset)
+        ):
             return False
-        self._held[item.offset] = item
+        self._held[record.offset] = record
         return True
 
     def release_next(self) -> bool:
         """Return a held record that may begin now to the scheduler. Returns whether there was one."""
         offset = self._progress.first_unfinished if self._progress.is_full else next(iter(self._held), -1)
-        item = self._held.pop(offset, None)
+        record = self._held.pop(offset, None)
         # A redrive may have finished its key meanwhile.
-        if item is not None and item.queue.items:
-            self._scheduler.schedule(item.queue)
-        return item is not None
+        if record is not None and record.queue.records:
+            self._scheduler.schedule(record.queue)
+        return record is not None

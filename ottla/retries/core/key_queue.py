@@ -12,16 +12,44 @@ from ottla.retries.core.retry_log_state import RecordLocation
 
 
 class RecordStage(Enum):
-    """Where a record is."""
+    """Where the engine would find a record again after a crash. A record only moves forward through these stages."""
 
-    HERE = 0
-    LEAVING = 1
-    """The record is being copied to the retry log."""
+    IN_MEMORY = 0
+    """Only in the source topic, so the group must not commit an offset beyond it."""
+    COPYING = 1
+    """The same, but its copy is being written to the retry log. Its state is WAITING or GIVEN_UP."""
     IN_RETRY_LOG = 2
+    """At `place`, in the retry log or, after a redrive, in the dead-letter topic. The group may commit beyond it."""
 
 
-HERE, LEAVING, IN_RETRY_LOG = RecordStage
-# In Python 3.11, `RecordStage.HERE` takes nine times as long as a global variable, and each record needs it ten times.
+class RecordState(Enum):
+    """What is being done with a record.
+
+        WAITING -> STARTING -> RUNNING [-> UNACKNOWLEDGED] -> WAITING
+
+    When a call ends, the record is WAITING, and the engine at once decides what follows. After a success, it removes
+    the record, through RESOLVING if the retry log knows it. To make a dead letter, it takes this path:
+
+        WAITING [-> GIVEN_UP] -> RESOLVING -> removed, or with `AfterExhaustion.BLOCK` WAITING again
+    """
+
+    WAITING = 0
+    """For `tries.due_ms`, for a free slot, or for the earlier records of its key."""
+    STARTING = 1
+    """It has a slot. If the attempt must survive a crash, the call waits here until the retry log has the attempt."""
+    RUNNING = 2
+    """It has a slot, and its handler was called. On a node, that means that it is in flight to a client."""
+    UNACKNOWLEDGED = 3
+    """An app's handler has returned, and will ack or nack later. The slot is free, but the key still waits."""
+    GIVEN_UP = 4
+    """It will become a dead letter, but must be copied to the retry log first: see `RecordMoves.give_up`."""
+    RESOLVING = 5
+    """Its dead letter is being written, or the entry of the retry log that says how it has ended."""
+
+
+IN_MEMORY, COPYING, IN_RETRY_LOG = RecordStage
+WAITING, STARTING, RUNNING, UNACKNOWLEDGED, GIVEN_UP, RESOLVING = RecordState
+# In Python 3.11, `RecordState.WAITING` takes nine times as long as a global variable, and each record needs many.
 
 
 class AfterDeadLetter(Enum):
@@ -34,40 +62,47 @@ class AfterDeadLetter(Enum):
 
 
 class PendingRecord(msgspec.Struct, eq=False):
-    """A record that is not finished."""
+    """A record that is not finished. `state` says what is being done with it, and `stage` where it is stored."""
 
     offset: int
+    """In the source topic. It identifies the record in every stage."""
     queue: "KeyQueue"
-    stage: RecordStage = HERE
+    state: RecordState = WAITING
+    stage: RecordStage = IN_MEMORY
     place: RecordLocation | None = None
+    """IN_RETRY_LOG: where its copy is. None in the other stages."""
     dead_letter: int = FROM_SOURCE
+    """After a redrive, the number of its dead letter. It tells the new attempts in the retry log from the old ones."""
     tries: Attempts = UNTRIED
-    stored: Attempts | None = None
-    """The attempts in the retry log while the handler runs, if any were written."""
+    """The calls that have ended, in every state. While the record is WAITING, it also says when the next one is due."""
+    logged_tries: Attempts | None = None
+    """From STARTING until the call's result is logged: what the retry log has, and what the next owner counts if this
+    process crashes. None if this attempt was not logged.
+    """
     began_ms: int = 0
+    """From STARTING until the call ends: when it got its slot."""
     successes_before: int = 0
-    """`HandlerHealth.successes` at the first failure, if that was in this process."""
+    """`HandlerHealth.successes` at its first failure, if that was in this process."""
     successes_at_call: int = 0
-    """`HandlerHealth.successes` when the latest call began."""
-    runs: bool = False
-    """It has a slot, or waits for its acknowledgment."""
-    called: bool = False
-    """Its handler was called."""
-    unacknowledged: bool = False
-    """The handler has returned and settles the record later, so it occupies no slot."""
+    """`HandlerHealth.successes` when it last became RUNNING."""
     alone: bool = False
-    leaves: bool = False
-    """The record that resolves it is being written."""
-    given_up: bool = False
+    """From when the scheduler chooses it until its slot is free: no other call may begin in this process, because this
+    record may have crashed earlier ones.
+    """
     unwanted: bool = False
-    """A user has given it up while it was running."""
-    again: RedrivenRecord | None = None
-    """The dead letter to redrive once the record has left."""
+    """A user has run `ottla retries give-up`. A record that was busy then becomes a dead letter if its call fails."""
+    pending_redrive: RedrivenRecord | None = None
+    """A redrive that arrived while the record was busy. It is applied when the record is stored or removed."""
 
     @property
-    def moves(self) -> bool:
-        """Whether the record runs or is being written."""
-        return self.runs or self.leaves or self.stage is LEAVING
+    def is_running(self) -> bool:
+        """Whether a call has begun and not ended."""
+        return self.state in (STARTING, RUNNING, UNACKNOWLEDGED)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a call or a write for the record is in progress, so that nothing else may be done with it."""
+        return (self.state is not WAITING and self.state is not GIVEN_UP) or self.stage is COPYING
 
 
 class KeyQueue(msgspec.Struct, eq=False):
@@ -75,11 +110,11 @@ class KeyQueue(msgspec.Struct, eq=False):
 
     name: bytes | int
     """The key, or the offset of a record without one."""
-    items: list[PendingRecord] = []
+    records: list[PendingRecord] = []
     """Most keys have one record. For these, a list takes a fraction of the time and memory of a deque."""
     in_retry_log: bool = False
     """Whether new records go to the retry log, too."""
-    follows: AfterDeadLetter | None = None
+    after_dead_letter: AfterDeadLetter | None = None
     read_to: int = NOT_YET
     """The offset up to which the redriven dead letters were read."""
 
@@ -89,18 +124,20 @@ class KeyQueue(msgspec.Struct, eq=False):
         return self.name if isinstance(self.name, bytes) else None
 
     @property
-    def has_earlier_record_here(self) -> bool:
+    def has_earlier_record_in_memory(self) -> bool:
         """Whether a record before the last one is only in memory. The last one must not reach the retry log first."""
-        for item in islice(reversed(self.items), 1, None):
+        for record in islice(reversed(self.records), 1, None):
             # A redriven record is in the retry log even if earlier ones are not.
-            if item.stage is HERE or item.dead_letter == FROM_SOURCE:
-                return item.stage is HERE
+            if record.stage is IN_MEMORY or record.dead_letter == FROM_SOURCE:
+                return record.stage is IN_MEMORY
         return False
 
-    def insert(self, item: PendingRecord) -> None:
+    def insert(self, record: PendingRecord) -> None:
         """Insert a record by its offset, but after records that run or are being written."""
-        items = self.items
+        records = self.records
         index = 0
-        while index < len(items) and (items[index].runs or items[index].leaves or items[index].offset < item.offset):
+        while index < len(records) and (
+            records[index].state not in (WAITING, GIVEN_UP) or records[index].offset < record.offset
+        ):
             index += 1
-        items.insert(index, item)
+        records.insert(index, record)

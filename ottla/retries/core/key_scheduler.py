@@ -7,7 +7,17 @@ from typing import NamedTuple
 
 from ottla.retries.core.attempts import CRASHES_TOGETHER
 from ottla.retries.core.handler_health import HandlerHealth
-from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, KeyQueue, PendingRecord
+from ottla.retries.core.key_queue import (
+    GIVEN_UP,
+    IN_MEMORY,
+    IN_RETRY_LOG,
+    RUNNING,
+    STARTING,
+    UNACKNOWLEDGED,
+    WAITING,
+    KeyQueue,
+    PendingRecord,
+)
 from ottla.retries.core.process_calls import PartitionCalls
 
 NEVER_MS = 1 << 62
@@ -55,7 +65,7 @@ class KeyScheduler:
 
     def schedule(self, queue: KeyQueue) -> None:
         """Queue a key whose first record waits only until it is due."""
-        due_ms = queue.items[0].tries.due_ms
+        due_ms = queue.records[0].tries.due_ms
         if due_ms <= 0:
             self._push(queue)
         elif due_ms < NEVER_MS:
@@ -65,12 +75,12 @@ class KeyScheduler:
         """Have the first record of a key handled next, also during an outage."""
         self._urgent.append(queue)
 
-    def first(self, queue: KeyQueue) -> None:
+    def allow_next_in_batch(self, queue: KeyQueue) -> None:
         """Allow the next record of a key into the same call as the one that was just returned."""
-        if len(queue.items) > 1 and not queue.in_retry_log:
+        if len(queue.records) > 1 and not queue.in_retry_log:
             self._ready.appendleft(queue)
 
-    def next(self, now_ms: int) -> PendingRecord | None:
+    def next_record(self, now_ms: int) -> PendingRecord | None:
         """Return a record that may be handled now; `take_slot` then takes its slot."""
         if self._due:
             self.advance_to(now_ms)
@@ -79,75 +89,77 @@ class KeyScheduler:
         if not self._calls.may_begin or self._calls.running >= self._slots:
             return None
         while (queue := self._choose()) is not None:
-            item = self._idle(queue)
-            if item is None or item.tries.due_ms > now_ms:
+            record = self._next_of_key(queue)
+            if record is None or record.tries.due_ms > now_ms:
                 continue
-            return self._next_alone(queue, now_ms) if item.tries.crashes >= CRASHES_TOGETHER else item
+            return self._next_alone(queue, now_ms) if record.tries.crashes >= CRASHES_TOGETHER else record
         return None
 
     def _next_alone(self, queue: KeyQueue, now_ms: int) -> PendingRecord | None:
         """Return a record that may have crashed its process, once no other one runs there."""
-        item = self._idle(queue)
-        if item is None:
+        record = self._next_of_key(queue)
+        if record is None:
             # It was discarded meanwhile.
             self._suspect = None
-            self._calls.share()
+            self._calls.allow_other_calls()
             return None
-        if not self._calls.be_alone(now_ms):
+        if not self._calls.block_other_calls(now_ms):
             self._suspect = queue
             return None
-        self._suspect, item.alone = None, True
-        return item
+        self._suspect, record.alone = None, True
+        return record
 
     def advance_to(self, now_ms: int) -> None:
         """Move keys that are due to the ready queues."""
         while self._due and self._due[0][0] <= now_ms:
             self._push(heappop(self._due)[2])
 
-    def take_slot(self, item: PendingRecord, now_ms: int) -> bool:
+    def take_slot(self, record: PendingRecord, now_ms: int) -> bool:
         """Give the record a slot. Returns whether the attempt must be logged before its handler is called."""
-        item.runs, item.began_ms = True, now_ms
+        assert record.state is WAITING, (record.offset, record.state)
+        record.state, record.began_ms = STARTING, now_ms
         self._calls.add_running()
-        if item.stage is IN_RETRY_LOG:
+        if record.stage is IN_RETRY_LOG:
             self._running_retries += 1
             return True
         if self._serial_records:
             self._serial_records -= 1
             return True
-        return item.tries.crashes > 0
+        return record.tries.crashes > 0
 
-    def end(self, item: PendingRecord) -> None:
+    def end_call(self, record: PendingRecord) -> None:
         """Free the record's slot, and let its key continue."""
-        assert item.runs, f"record {item.offset} does not run"
-        if item.unacknowledged:
+        assert record.is_running, (record.offset, record.state)
+        if record.state is UNACKNOWLEDGED:
             self.unacknowledged -= 1
         else:
-            self._free_slot(item)
-        item.runs = item.called = item.unacknowledged = False
+            self._free_slot(record)
+        record.state = WAITING
 
-    def await_acknowledgment(self, item: PendingRecord) -> None:
-        """Free the slot of a record whose handler has returned without settling it. Its key waits for `end`."""
-        item.unacknowledged = True
+    def await_acknowledgment(self, record: PendingRecord) -> None:
+        """Free the slot of a record whose handler has returned without settling it. Its key waits for `end_call`."""
+        assert record.state is RUNNING, (record.offset, record.state)
+        record.state = UNACKNOWLEDGED
         self.unacknowledged += 1
-        self._free_slot(item)
+        self._free_slot(record)
 
     @property
     def is_idle(self) -> bool:
         """Whether no record is being handled or could be handled now."""
         return not (self._calls.running or self._ready or self._ready_retries)
 
-    def _free_slot(self, item: PendingRecord) -> None:
-        if item.stage is IN_RETRY_LOG:
+    def _free_slot(self, record: PendingRecord) -> None:
+        if record.stage is IN_RETRY_LOG:
             self._running_retries -= 1
-        self._calls.end()
-        if item.alone:
-            self.share(item)
+        self._calls.end_call()
+        if record.alone:
+            self.allow_other_calls(record)
 
-    def share(self, item: PendingRecord) -> None:
+    def allow_other_calls(self, record: PendingRecord) -> None:
         """Let other calls begin again if the record was to be alone."""
-        if item.alone:
-            item.alone = False
-            self._calls.share()
+        if record.alone:
+            record.alone = False
+            self._calls.allow_other_calls()
 
     @property
     def is_serial(self) -> bool:
@@ -166,7 +178,7 @@ class KeyScheduler:
 
     @property
     def next_due_ms(self) -> int:
-        """When `next` may return a record although nothing else has happened."""
+        """When `next_record` may return a record although nothing else has happened."""
         if not self._calls.may_begin:
             return NEVER_MS
         if self._suspect is not None:
@@ -195,14 +207,18 @@ class KeyScheduler:
             return self._ready_retries.popleft()
         return self._ready.popleft() if self._ready else None
 
-    def _idle(self, queue: KeyQueue) -> PendingRecord | None:
+    def _next_of_key(self, queue: KeyQueue) -> PendingRecord | None:
         """Return the key's next idle record, unless it has to wait for others of its key."""
-        if queue.follows is not None:
+        if queue.after_dead_letter is not None:
             return None
-        for item in queue.items:
-            if not item.moves:
-                return None if item.given_up else item
+        for record in queue.records:
+            if not record.is_busy:
+                return None if record.state is GIVEN_UP else record
             # A record whose attempt is still being logged has not been called yet.
-            if not self._limits.together or not item.called or item.stage is not HERE:
+            if (
+                not self._limits.together
+                or record.state not in (RUNNING, UNACKNOWLEDGED)
+                or record.stage is not IN_MEMORY
+            ):
                 return None
         return None

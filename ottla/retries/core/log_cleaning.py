@@ -34,9 +34,9 @@ def rewritten_records(engine: RetryEngine) -> Iterator[RewrittenRecord]:
         back = Redrive((RedrivenRecord(waiting.offset, waiting.dead_letter, waiting.place.at),))
         yield RewrittenRecord(waiting.key, RetryLogRecord(RetryRecordType.REDRIVE), back.value())
         yield RewrittenRecord(waiting.key, attempt_mark(RetryRecordType.ATTEMPT, *facts))
-    for mark in engine.counted():
+    for mark in engine.attempt_marks():
         yield RewrittenRecord(None, mark)
-    for key, read_to in engine.closed():
+    for key, read_to in engine.closed_keys():
         yield RewrittenRecord(key, RetryLogRecord(RetryRecordType.RESOLVED, how=Resolution.CLOSED))
         if read_to != NOT_YET:
             yield RewrittenRecord(key, RetryLogRecord(RetryRecordType.REDRIVE), Redrive(read_to=read_to).value())

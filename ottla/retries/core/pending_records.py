@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, KeyQueue, PendingRecord
+from ottla.retries.core.key_queue import IN_MEMORY, IN_RETRY_LOG, KeyQueue, PendingRecord
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RetryingRecord
 
@@ -11,19 +11,19 @@ class PendingRecords:
     """Finds records by their offset, and the queue of each key. A record without a key has its own queue."""
 
     def __init__(self) -> None:
-        self._items: dict[int, PendingRecord] = {}
+        self._records: dict[int, PendingRecord] = {}
         self._queues: dict[bytes | int, KeyQueue] = {}
         self.key_bytes = 0
 
     def __len__(self) -> int:
-        return len(self._items)
+        return len(self._records)
 
     def __getitem__(self, offset: int) -> PendingRecord:
-        return self._items[offset]
+        return self._records[offset]
 
     def get(self, offset: int) -> PendingRecord | None:
         """Return an unfinished record."""
-        return self._items.get(offset)
+        return self._records.get(offset)
 
     def queue(self, name: bytes | int) -> KeyQueue:
         """Return the queue of a key, or a new one.
@@ -56,58 +56,60 @@ class PendingRecords:
         queue = self._queues.get(name)
         if queue is None:
             queue = self.queue(name)
-        item = self._items[offset] = PendingRecord(offset, queue)
-        queue.items.append(item)
-        return item
+        record = self._records[offset] = PendingRecord(offset, queue)
+        queue.records.append(record)
+        return record
 
     def insert(self, offset: int, key: bytes | None) -> PendingRecord:
         """Add a record to its key by its offset."""
         queue = self.queue(offset if key is None else key)
-        item = self._items[offset] = PendingRecord(offset, queue)
-        queue.insert(item)
-        return item
+        record = self._records[offset] = PendingRecord(offset, queue)
+        queue.insert(record)
+        return record
 
-    def remove(self, item: PendingRecord) -> None:
+    def remove(self, record: PendingRecord) -> None:
         """Remove a finished record."""
-        items = item.queue.items
-        if items[0] is item:
-            del items[0]
+        records = record.queue.records
+        if records[0] is record:
+            del records[0]
         else:
-            items.remove(item)
-        del self._items[item.offset]
+            records.remove(record)
+        del self._records[record.offset]
 
     def drop_if_unused(self, queue: KeyQueue) -> None:
         """Forget a key without records, unless a dead letter still affects it."""
-        if not queue.items and queue.follows is None:
+        if not queue.records and queue.after_dead_letter is None:
             del self._queues[queue.name]
             self.key_bytes -= len(queue.key or b"")
 
     def clear(self) -> None:
-        """Release memory; the records are not used afterwards. Queues and their items refer to each other."""
+        """Release memory; the records are not used afterwards. Queues and their records refer to each other."""
         for queue in self._queues.values():
-            queue.items.clear()
-        self._items, self._queues = {}, {}
+            queue.records.clear()
+        self._records, self._queues = {}, {}
 
     # Required contents of the retry log.
 
     def in_retry_log(self) -> Iterator[RetryingRecord]:
         """Return the records that wait in the retry log, in the order of the source."""
-        for offset, item in sorted(self._items.items()):
-            if item.stage is IN_RETRY_LOG and item.place is not None:
-                mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, offset, item.dead_letter, item.stored or item.tries)
-                yield RetryingRecord(item.queue.key, mark, item.place)
+        for offset, record in sorted(self._records.items()):
+            if record.stage is IN_RETRY_LOG and record.place is not None:
+                mark = attempt_mark(
+                    RetryRecordType.IN_RETRY_LOG, offset, record.dead_letter, record.logged_tries or record.tries
+                )
+                yield RetryingRecord(record.queue.key, mark, record.place)
 
-    def counted(self) -> Iterator[RetryLogRecord]:
+    def attempt_marks(self) -> Iterator[RetryLogRecord]:
         """Return the attempts at records that are not in the retry log."""
-        for offset, item in sorted(self._items.items()):
-            tries = item.stored or item.tries
-            if item.stage is HERE and tries.calls:
-                yield attempt_mark(RetryRecordType.ATTEMPT, offset, item.dead_letter, tries)
+        for offset, record in sorted(self._records.items()):
+            tries = record.logged_tries or record.tries
+            if record.stage is IN_MEMORY and tries.calls:
+                yield attempt_mark(RetryRecordType.ATTEMPT, offset, record.dead_letter, tries)
 
-    def closed(self) -> Sequence[tuple[bytes, int]]:
+    def closed_keys(self) -> Sequence[tuple[bytes, int]]:
         """Return the keys whose new records go to the dead letters, as in `RetryLogState.closed`."""
         return [
             (queue.key, queue.read_to)
             for queue in self._queues.values()
-            if queue.follows is not None and queue.key is not None
+            if queue.after_dead_letter is not None and queue.key is not None
         ]

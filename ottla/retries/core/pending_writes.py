@@ -9,7 +9,7 @@ from ottla.retries.core.actions import (
     StoreForRetry,
 )
 from ottla.retries.core.attempts import Attempts
-from ottla.retries.core.key_queue import LEAVING, PendingRecord
+from ottla.retries.core.key_queue import COPYING, RESOLVING, PendingRecord
 from ottla.retries.core.retry_log_records import Resolution
 
 
@@ -19,43 +19,46 @@ class PendingWrites:
     def __init__(self) -> None:
         self.actions: list[RetryAction] = []
 
-    def take(self) -> list[RetryAction]:
+    def take_actions(self) -> list[RetryAction]:
         """Return what to write, in this order. Each action is returned once."""
         actions, self.actions = self.actions, []
         return actions
 
-    def store_for_retry(self, item: PendingRecord) -> None:
+    def store_for_retry(self, record: PendingRecord) -> None:
         """Copy a record from the source to the retry log."""
-        item.stage = LEAVING
-        self.actions.append(StoreForRetry(item.offset, item.tries))
+        assert not record.is_busy, (record.offset, record.state, record.stage)
+        record.stage = COPYING
+        self.actions.append(StoreForRetry(record.offset, record.tries))
 
-    def begin_attempt(self, item: PendingRecord, tries: Attempts) -> None:
+    def begin_attempt(self, record: PendingRecord, tries: Attempts) -> None:
         """Write an attempt before its handler is called.
 
         Args:
             tries: As they are if the process ends.
         """
-        item.stored = tries
-        self.actions.append(StoreAttempt(item.offset, item.dead_letter, tries, begins=True))
+        record.logged_tries = tries
+        self.actions.append(StoreAttempt(record.offset, record.dead_letter, tries, begins=True))
 
-    def note_attempts(self, item: PendingRecord) -> None:
+    def note_attempts(self, record: PendingRecord) -> None:
         """Write how often a record was tried."""
-        item.stored = None
-        self.actions.append(StoreAttempt(item.offset, item.dead_letter, item.tries, begins=False))
+        record.logged_tries = None
+        self.actions.append(StoreAttempt(record.offset, record.dead_letter, record.tries, begins=False))
 
-    def resolve(self, item: PendingRecord, how: Resolution) -> None:
+    def resolve(self, record: PendingRecord, how: Resolution) -> None:
         """Write that a record no longer waits in the retry log."""
-        item.leaves = True
-        self.actions.append(ResolveRetry(item.offset, item.dead_letter, how, item.queue.key))
+        assert not record.is_running, (record.offset, record.state)
+        record.state = RESOLVING
+        self.actions.append(ResolveRetry(record.offset, record.dead_letter, how, record.queue.key))
 
-    def send_to_dead_letters(self, item: PendingRecord, *, follows: bool) -> None:
+    def send_to_dead_letters(self, record: PendingRecord, *, follows: bool) -> None:
         """Copy a record to the dead letters.
 
         Args:
             follows: As in `SendToDeadLetters`.
         """
-        item.leaves = True
-        self.actions.append(SendToDeadLetters(item.offset, item.tries, item.place, follows, item.unwanted))
+        assert not record.is_running, (record.offset, record.state)
+        record.state = RESOLVING
+        self.actions.append(SendToDeadLetters(record.offset, record.tries, record.place, follows, record.unwanted))
 
     def collect_dead_letters(self, key: bytes, read_to: int) -> None:
         """Redrive the other dead letters of a key, too."""

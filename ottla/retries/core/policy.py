@@ -181,7 +181,7 @@ class Failure(NamedTuple):
     """The record is given up at once."""
     after_ms: int | None = None
     """The delay that the handler asked for."""
-    kept: bool = False
+    is_logged: bool = False
     """The attempt is logged, so that it also counts after the partition has moved to another member."""
     undecodable: bool = False
     """More attempts are useless, unless this is an outage: a deployment may be unable to decode any record."""

@@ -1,18 +1,23 @@
-"""The handler calls of a process, so that a record that may have crashed it can be tried alone."""
+"""Counts the handler calls of a process, so that a record that may have crashed it can run alone.
+
+After a crash, any record that was running may be the cause, in any partition. To find out, the engine blocks new calls
+in the whole process, waits until the running ones have ended, and then calls the handler for the suspected record. If
+the process crashes again, that record was the cause.
+"""
 
 from typing import Protocol
 
 HOLD_MAX_MS = 60_000
-"""How long no other call begins while a record waits to be alone. Calls that have run longer are not the cause either
-if the process crashes right after this record's call.
+"""How long a suspected record waits for the running calls to end. Then it runs anyway: a call that has been running for
+this long is unlikely to crash the process at that very moment.
 """
 
 
 class Wakeable(Protocol):
-    """Notices that more calls may begin, for example an `asyncio.Event`."""
+    """Is set when more calls may begin, for example an `asyncio.Event`."""
 
     def set(self) -> None:
-        """Check again."""
+        """Wake whoever waits."""
         ...
 
 
@@ -22,7 +27,7 @@ class ProcessCalls:
     def __init__(self) -> None:
         self.partitions: list[PartitionCalls] = []
         self.alone: PartitionCalls | None = None
-        """The partition that tries a record alone, or waits until it can."""
+        """The partition that has blocked all other calls, because one of its records must run alone."""
 
     def join(self, changed: Wakeable | None = None) -> "PartitionCalls":
         """Add a partition.
@@ -48,24 +53,24 @@ class PartitionCalls:
         self._process = process or ProcessCalls()
         self.changed = changed
         self.running = 0
-        self._since_ms = 0
+        self._blocked_since_ms = 0
         self._has_left = False
 
     @property
     def may_begin(self) -> bool:
-        """Whether no other partition tries a record alone."""
+        """Whether no other partition has blocked the calls."""
         return self._process.alone in (None, self)
 
     @property
     def hold_ends_ms(self) -> int:
-        """When a record that waits to be alone is tried in any case."""
-        return self._since_ms + HOLD_MAX_MS
+        """When the suspected record runs even if other calls have not ended."""
+        return self._blocked_since_ms + HOLD_MAX_MS
 
-    def be_alone(self, now_ms: int) -> bool:
-        """Keep other calls from beginning. Returns whether this partition may now try a record alone."""
+    def block_other_calls(self, now_ms: int) -> bool:
+        """Let no other call begin in the process. Returns whether the suspected record may run yet."""
         process = self._process
         if process.alone is None:
-            process.alone, self._since_ms = self, now_ms
+            process.alone, self._blocked_since_ms = self, now_ms
         if process.alone is not self:
             return False
         return now_ms >= self.hold_ends_ms or not any(partition.running for partition in process.partitions)
@@ -78,7 +83,7 @@ class PartitionCalls:
         """Count the records of a call."""
         self.running += records
 
-    def end(self, records: int = 1) -> None:
+    def end_call(self, records: int = 1) -> None:
         """Stop counting the records of a call."""
         self.running -= records
         if self._process.alone is not None:
@@ -86,15 +91,15 @@ class PartitionCalls:
         if self._has_left:
             self.leave()
 
-    def share(self) -> None:
-        """Let other calls begin again: no record has to be tried alone."""
+    def allow_other_calls(self) -> None:
+        """Undo `block_other_calls`."""
         if self._process.alone is self:
             self._process.alone = None
             self._process.wake()
 
     def leave(self) -> None:
-        """Remove the partition when its last call has ended."""
+        """Remove the partition from the process, now or when its last call has ended."""
         self._has_left = True
-        self.share()
+        self.allow_other_calls()
         if not self.running and self in self._process.partitions:
             self._process.partitions.remove(self)

@@ -3,7 +3,16 @@
 from itertools import takewhile
 
 from ottla.retries.core.attempts import NOT_YET, UNTRIED
-from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, AfterDeadLetter, KeyQueue, PendingRecord
+from ottla.retries.core.key_queue import (
+    GIVEN_UP,
+    IN_MEMORY,
+    IN_RETRY_LOG,
+    RESOLVING,
+    WAITING,
+    AfterDeadLetter,
+    KeyQueue,
+    PendingRecord,
+)
 from ottla.retries.core.key_scheduler import NEVER_MS, KeyScheduler
 from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.pending_writes import PendingWrites
@@ -38,178 +47,183 @@ class RecordMoves:
     def restore(self) -> None:
         """Add the records that wait in the retry log, and schedule them."""
         for waiting in self._retry_state.waiting():
-            item = self._records.add(waiting.offset, waiting.key)
-            item.queue.in_retry_log = True
-            item.stage, item.place, item.dead_letter = IN_RETRY_LOG, waiting.place, waiting.dead_letter
-            item.tries, item.unwanted = waiting.tries.inherited(), waiting.unwanted
+            record = self._records.add(waiting.offset, waiting.key)
+            record.queue.in_retry_log = True
+            record.stage, record.place, record.dead_letter = IN_RETRY_LOG, waiting.place, waiting.dead_letter
+            record.tries, record.unwanted = waiting.tries.for_next_owner(), waiting.unwanted
         for key, read_to in self._retry_state.closed.items():
             queue = self._records.queue(key)
-            queue.follows = AfterDeadLetter.CLOSED
+            queue.after_dead_letter = AfterDeadLetter.CLOSED
             if read_to != NOT_YET:
-                self._open(queue, key, read_to)
+                self._reopen_key(queue, key, read_to)
         for queue in self._records.queues():
             self.schedule(queue)
-            for item in queue.items:
-                if item.unwanted and not item.moves:
-                    self.give_up(item)
+            for record in queue.records:
+                if record.unwanted and not record.is_busy:
+                    self.give_up(record)
 
     # The retry log.
 
-    def arrive(self, item: PendingRecord) -> None:
+    def on_fetch(self, record: PendingRecord) -> None:
         """Schedule a record that was just fetched, or store it behind the others of its key."""
-        queue = item.queue
-        if queue.follows is not None and queue.follows is AfterDeadLetter.CLOSED:
+        queue = record.queue
+        if queue.after_dead_letter is not None and queue.after_dead_letter is AfterDeadLetter.CLOSED:
             self.schedule(queue)
-        elif queue.in_retry_log and not queue.has_earlier_record_here:
-            self._writes.store_for_retry(item)
-        elif len(queue.items) == 1:
+        elif queue.in_retry_log and not queue.has_earlier_record_in_memory:
+            self._writes.store_for_retry(record)
+        elif len(queue.records) == 1:
             self._scheduler.schedule(queue)
 
-    def settle(self, queue: KeyQueue) -> None:
+    def store_and_schedule(self, queue: KeyQueue) -> None:
         """Move the records in memory to the retry log if their key is there.
 
-        Not while one of them runs or goes to the dead letters: see `RetryLogState.is_over`.
+        Then schedule the key. While one of them is busy, none moves, because a later record must not reach the retry
+        log before an earlier one: see `RetryLogState.has_left_source`.
         """
-        here = [item for item in queue.items if item.stage is HERE] if queue.in_retry_log else []
-        if not any(item.moves for item in here):
-            for item in here:
-                self._writes.store_for_retry(item)
+        in_memory = [record for record in queue.records if record.stage is IN_MEMORY] if queue.in_retry_log else []
+        if not any(record.is_busy for record in in_memory):
+            for record in in_memory:
+                self._writes.store_for_retry(record)
         self.schedule(queue)
 
     def store_all(self) -> None:
         """Move the records of all keys to the retry log."""
         for queue in self._records.queues():
-            if queue.items and queue.follows is None:
+            if queue.records and queue.after_dead_letter is None:
                 queue.in_retry_log = True
-                self.settle(queue)
+                self.store_and_schedule(queue)
 
     def schedule(self, queue: KeyQueue) -> None:
         """Schedule the first record of a key, or send all its records to the dead letters if the key is closed."""
-        if not queue.items:
+        if not queue.records:
             return
-        if queue.follows is AfterDeadLetter.CLOSED:
-            for item in queue.items:
-                if item.runs and item.stage is HERE:
+        if queue.after_dead_letter is AfterDeadLetter.CLOSED:
+            for record in queue.records:
+                if record.is_running and record.stage is IN_MEMORY:
                     break
-                if not item.moves:
-                    self._writes.send_to_dead_letters(item, follows=True)
+                if not record.is_busy:
+                    self._writes.send_to_dead_letters(record, follows=True)
             return
         self._scheduler.schedule(queue)
 
-    def stored(self, item: PendingRecord, place: RecordLocation) -> None:
+    def on_stored(self, record: PendingRecord, place: RecordLocation) -> None:
         """Note that the retry log has a copy of the record, so that it is not read from the source again."""
-        item.stage, item.place = IN_RETRY_LOG, place
-        self._progress.finish(item.offset)
-        if item.again is not None:
-            back, item.again = item.again, None
-            _renew(item, back)
-        if item.given_up:
-            self._writes.send_to_dead_letters(item, follows=False)
+        record.stage, record.place = IN_RETRY_LOG, place
+        self._progress.finish(record.offset)
+        if record.pending_redrive is not None:
+            redriven, record.pending_redrive = record.pending_redrive, None
+            _reset_for_redrive(record, redriven)
+        if record.state is GIVEN_UP:
+            self._writes.send_to_dead_letters(record, follows=False)
         else:
-            self.schedule(item.queue)
+            self.schedule(record.queue)
 
-    def over(self, item: PendingRecord) -> None:
+    def remove_finished(self, record: PendingRecord) -> None:
         """Remove a finished record, so that the next record of its key may run."""
-        queue = item.queue
-        self._records.remove(item)
-        if item.stage is HERE:
-            self._progress.finish(item.offset)
-        if item.again is not None:
-            self._bring_back(item.again, queue.key)
-        if not queue.items:
+        queue = record.queue
+        self._records.remove(record)
+        if record.stage is IN_MEMORY:
+            self._progress.finish(record.offset)
+        if record.pending_redrive is not None:
+            self._add_redriven(record.pending_redrive, queue.key)
+        if not queue.records:
             queue.in_retry_log = False
             self._records.drop_if_unused(queue)
-        elif queue.in_retry_log and item.stage is HERE:
-            self.settle(queue)
+        elif queue.in_retry_log and record.stage is IN_MEMORY:
+            self.store_and_schedule(queue)
         else:
             self.schedule(queue)
 
     # Dead letters.
 
-    def give_up(self, item: PendingRecord) -> None:
-        """Make a record a dead letter. It must not overtake its key's earlier records: see `RetryLogState.is_over`."""
-        earlier = takewhile(lambda other: other is not item, item.queue.items)
-        overtakes = any(other.stage is HERE and not other.leaves for other in earlier)
-        if item.stage is HERE and (overtakes or self._after is AfterExhaustion.BLOCK):
-            item.given_up = True
-            item.queue.in_retry_log = True
-            self.settle(item.queue)
-        else:
-            self._writes.send_to_dead_letters(item, follows=False)
+    def give_up(self, record: PendingRecord) -> None:
+        """Make a record a dead letter.
 
-    def given_up(self, item: PendingRecord, *, follows: bool) -> None:
+        It goes through the retry log first if it must keep blocking its key, or if an earlier record of its key is only
+        in memory. The next owner would otherwise skip that earlier record: see `RetryLogState.has_left_source`.
+        """
+        earlier = takewhile(lambda other: other is not record, record.queue.records)
+        overtakes = any(other.stage is IN_MEMORY and other.state is not RESOLVING for other in earlier)
+        if record.stage is IN_MEMORY and (overtakes or self._after is AfterExhaustion.BLOCK):
+            record.state = GIVEN_UP
+            record.queue.in_retry_log = True
+            self.store_and_schedule(record.queue)
+        else:
+            self._writes.send_to_dead_letters(record, follows=False)
+
+    def on_dead_letter_written(self, record: PendingRecord, *, follows: bool) -> None:
         """Note that a record was copied to the dead letters."""
         if not follows and self._after is AfterExhaustion.BLOCK:
-            item.leaves = item.given_up = False
-            item.tries = item.tries._replace(due_ms=NEVER_MS)
-            self._writes.note_attempts(item)
-            if item.again is not None:
-                back, item.again = item.again, None
-                _renew(item, back)
-                self.schedule(item.queue)
-        elif not follows and self._after is AfterExhaustion.FOLLOW and item.queue.key is not None:
-            self._writes.resolve(item, Resolution.CLOSED)
+            record.state = WAITING
+            record.tries = record.tries._replace(due_ms=NEVER_MS)
+            self._writes.note_attempts(record)
+            if record.pending_redrive is not None:
+                redriven, record.pending_redrive = record.pending_redrive, None
+                _reset_for_redrive(record, redriven)
+                self.schedule(record.queue)
+        elif not follows and self._after is AfterExhaustion.FOLLOW and record.queue.key is not None:
+            self._writes.resolve(record, Resolution.CLOSED)
         else:
             # This is also written for a record that was never in the retry log: else it would be given up again after
             # a crash.
-            self._writes.resolve(item, Resolution.DEAD)
+            self._writes.resolve(record, Resolution.DEAD)
 
-    def redriven(self, key: bytes | None, redrive: Redrive) -> None:
+    def on_redrive(self, key: bytes | None, redrive: Redrive) -> None:
         """Apply a record of the retry log that redrives or discards dead letters."""
         for redriven in redrive.back:
             if redriven.dead_letter not in self.redriven_dead_letters:
                 self.redriven_dead_letters.add(redriven.dead_letter)
-                self._bring_back(redriven, key)
+                self._add_redriven(redriven, key)
         for offset, dead_letter in redrive.dropped:
-            item = self._records.get(offset)
-            if item is not None and item.dead_letter < dead_letter and not item.moves:
-                self.over(item)
+            record = self._records.get(offset)
+            if record is not None and record.dead_letter < dead_letter and not record.is_busy:
+                self.remove_finished(record)
         self._apply_user_requests(redrive)
         for name in [redriven.offset for redriven in redrive.back] if key is None else [key]:
             queue = self._records.known_queue(name)
             if queue is None:
                 continue
             if redrive.opened:
-                queue.follows, queue.read_to = None, NOT_YET
-            elif queue.follows is AfterDeadLetter.CLOSED and key is not None:
-                self._open(queue, key, redrive.read_to)
-            self.settle(queue)
+                queue.after_dead_letter, queue.read_to = None, NOT_YET
+            elif queue.after_dead_letter is AfterDeadLetter.CLOSED and key is not None:
+                self._reopen_key(queue, key, redrive.read_to)
+            self.store_and_schedule(queue)
             self._records.drop_if_unused(queue)
 
     def _apply_user_requests(self, redrive: Redrive) -> None:
         """Retry or give up waiting records. One that is being handled is given up if it fails."""
-        for item in filter(None, map(self._records.get, redrive.retry_now)):
-            if not item.moves:
-                item.tries = item.tries._replace(due_ms=0)
-                self._scheduler.schedule_now(item.queue)
-        for item in filter(None, map(self._records.get, redrive.given_up)):
-            item.unwanted = True
-            if not item.moves:
-                self.give_up(item)
+        for record in filter(None, map(self._records.get, redrive.retry_now)):
+            if not record.is_busy:
+                record.tries = record.tries._replace(due_ms=0)
+                self._scheduler.schedule_now(record.queue)
+        for record in filter(None, map(self._records.get, redrive.given_up)):
+            record.unwanted = True
+            if not record.is_busy:
+                self.give_up(record)
 
-    def _open(self, queue: KeyQueue, key: bytes, read_to: int) -> None:
-        queue.follows, queue.read_to = AfterDeadLetter.OPENING, read_to
+    def _reopen_key(self, queue: KeyQueue, key: bytes, read_to: int) -> None:
+        queue.after_dead_letter, queue.read_to = AfterDeadLetter.OPENING, read_to
         self._writes.collect_dead_letters(key, read_to)
 
-    def _bring_back(self, back: RedrivenRecord, key: bytes | None) -> None:
-        item = self._records.get(back.offset)
-        if item is None:
+    def _add_redriven(self, redriven: RedrivenRecord, key: bytes | None) -> None:
+        record = self._records.get(redriven.offset)
+        if record is None:
             # The record may not have been fetched from the source yet.
-            self._retry_state.left_source(back.offset, key, back.dead_letter)
-            item = self._records.insert(back.offset, key)
-            item.stage = IN_RETRY_LOG
-        elif item.moves:
-            item.again = back
+            self._retry_state.on_left_source(redriven.offset, key, redriven.dead_letter)
+            record = self._records.insert(redriven.offset, key)
+            record.stage = IN_RETRY_LOG
+        elif record.is_busy:
+            record.pending_redrive = redriven
             return
-        elif item.stage is HERE:
-            item.stage = IN_RETRY_LOG
-            self._progress.finish(item.offset)
-        _renew(item, back)
-        item.queue.in_retry_log = True
+        elif record.stage is IN_MEMORY:
+            record.stage = IN_RETRY_LOG
+            self._progress.finish(record.offset)
+        _reset_for_redrive(record, redriven)
+        record.queue.in_retry_log = True
 
 
-def _renew(item: PendingRecord, back: RedrivenRecord) -> None:
+def _reset_for_redrive(record: PendingRecord, redriven: RedrivenRecord) -> None:
     """Reset a redriven record as if it had never failed."""
-    item.dead_letter, item.place = back.dead_letter, RecordLocation(back.at, among_dead_letters=True)
-    item.tries, item.stored = UNTRIED, None
-    item.given_up = item.unwanted = False
+    record.dead_letter, record.place = redriven.dead_letter, RecordLocation(redriven.at, among_dead_letters=True)
+    record.tries, record.logged_tries = UNTRIED, None
+    record.state, record.unwanted = WAITING, False

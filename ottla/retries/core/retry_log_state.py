@@ -40,7 +40,7 @@ class RetryLogState:
         """The offset of the latest claim: its writer owns the partition."""
         self.owner = ""
         """The writer of that claim."""
-        self.claims_in_vain = 0
+        self.claims_without_progress = 0
         """How many owners in a row have claimed the partition without making progress or leaving properly."""
         self.tried: dict[int, Attempts] = {}
         """The attempts at records that are not in the retry log, by offset: their handlers may have ended a process."""
@@ -69,8 +69,8 @@ class RetryLogState:
             at: The offset of the record. Records that a member wrote after it had lost the partition are ignored.
         """
         if mark.kind is RetryRecordType.CLAIM:
-            in_vain = mark.offset == self._claimed_at
-            self.claims_in_vain = self.claims_in_vain + 1 if in_vain else 0
+            has_no_progress = mark.offset == self._claimed_at
+            self.claims_without_progress = self.claims_without_progress + 1 if has_no_progress else 0
             self.claim, self._claimed_at = at, mark.offset
             self.owner = mark.how
             if mark.source != self.source:
@@ -102,7 +102,7 @@ class RetryLogState:
             self._waiting.pop(offset, None)
         self._forget_source()
         for waiting in self._waiting.values():
-            self.left_source(waiting.offset, waiting.key, waiting.dead_letter)
+            self.on_left_source(waiting.offset, waiting.key, waiting.dead_letter)
 
     def _reset_for_new_topic(self, source: str) -> None:
         self.source = source
@@ -117,7 +117,7 @@ class RetryLogState:
 
     def _store_for_retry(self, at: int, key: bytes | None, mark: RetryLogRecord) -> None:
         if mark.after >= 0 and mark.after not in self._stored_for_retry:
-            # The append before it has failed. If this copy counted, `is_over` would skip the missing record.
+            # The append before it has failed. If this copy counted, `has_left_source` would skip the missing record.
             return
         waiting = self._waiting.get(mark.offset)
         if waiting is None and mark.offset in self._stored_for_retry:
@@ -125,9 +125,9 @@ class RetryLogState:
         if waiting is None or waiting.dead_letter == mark.dead_letter:
             # The second copy was made so that the first can be deleted.
             self._waiting[mark.offset] = RetryingRecord(key, mark, RecordLocation(at))
-        self.left_source(mark.offset, key, mark.dead_letter)
+        self.on_left_source(mark.offset, key, mark.dead_letter)
 
-    def left_source(self, offset: int, key: bytes | None, dead_letter: int) -> None:
+    def on_left_source(self, offset: int, key: bytes | None, dead_letter: int) -> None:
         """Note that the group need not read a record of the source again.
 
         Args:
@@ -157,7 +157,7 @@ class RetryLogState:
             del self._waiting[mark.offset]
         self.tried.pop(mark.offset, None)
         if mark.how != Resolution.DONE:
-            self.left_source(mark.offset, key, mark.dead_letter)
+            self.on_left_source(mark.offset, key, mark.dead_letter)
         if mark.how == Resolution.CLOSED and key is not None:
             self.closed[key] = NOT_YET
 
@@ -167,7 +167,7 @@ class RetryLogState:
                 self.redriven_dead_letters.add(dead_letter)
                 mark = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=offset, dead_letter=dead_letter)
                 self._waiting[offset] = RetryingRecord(key, mark, RecordLocation(at, among_dead_letters=True))
-                self.left_source(offset, key, dead_letter)
+                self.on_left_source(offset, key, dead_letter)
         for offset, dead_letter in request.dropped:
             waiting = self._waiting.get(offset)
             if waiting is not None and waiting.dead_letter < dead_letter:
@@ -200,7 +200,7 @@ class RetryLogState:
         self._last_of = {key: offset for key, offset in self._last_of.items() if offset >= committed}
         self.tried = {offset: tries for offset, tries in self.tried.items() if offset >= committed}
 
-    def is_over(self, offset: int, key: bytes | None) -> bool:
+    def has_left_source(self, offset: int, key: bytes | None) -> bool:
         """Return whether a record that is fetched again is finished or already waits here.
 
         A key moves to the retry log as a whole: all records before its last one in the log are in the log, too, or were

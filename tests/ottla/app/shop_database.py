@@ -58,7 +58,7 @@ class ShopDatabase:
             yield made
             await made.commit()
         finally:
-            made.is_over = True
+            made.has_left_source = True
 
     def place(self, customer: str) -> None:
         """Add an order and its outbox record. Called when a transaction commits."""
@@ -81,7 +81,7 @@ class Transaction:
         self._database = database
         self._process = process
         self._crashes = database.crashes
-        self._commits = self.is_over = False
+        self._commits = self.has_left_source = False
         self._changes: list[Callable[[], object]] = []
 
     def add(self, change: Callable[[], object]) -> None:
@@ -114,13 +114,13 @@ class Transaction:
         self._check()
         for change in self._changes:
             change()
-        self.is_over = True
+        self.has_left_source = True
         await self.ask()
 
     @property
     def _is_open(self) -> bool:
         is_ours = self._commits or not self._process.dead
-        return is_ours and not self.is_over and self._crashes == self._database.crashes
+        return is_ours and not self.has_left_source and self._crashes == self._database.crashes
 
     def _check(self) -> None:
         now_s = asyncio.get_running_loop().time()

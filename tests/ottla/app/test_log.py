@@ -114,7 +114,7 @@ def test_only_a_node_omits_records_given_up_without_an_exception(
 ) -> None:
     lines = RecordLogLines("orders-0", ManualClock(), in_app=in_app)
     for offset in range(50):
-        lines.given_up(offset, 1, "by hand")
+        lines.write_given_up(offset, 1, "by hand")
     lines.report_omitted(is_last=True)
     assert caplog.text.count("is given up") == (50 if in_app else 20)
     assert ("30 more such lines" in caplog.text) != in_app

@@ -40,11 +40,11 @@ class Partition:
             *(process.retry, retry_state, 0, "", HandlerLimits(process.concurrency)),
             *(process.health, process.calls.join()),
         )
-        self.engine.fetched([(offset, key, 0) for offset, key in enumerate(keys)])
+        self.engine.on_fetch([(offset, key, 0) for offset, key in enumerate(keys)])
 
     def write(self) -> None:
         """Carry out what the engine asks for."""
-        while acts := self.engine.take():
+        while acts := self.engine.take_actions():
             for act in acts:
                 assert not isinstance(act, CollectDeadLetters)
                 key = self.keys[act.offset]
@@ -58,7 +58,7 @@ class Partition:
                         self._append(key, mark)
                     case SendToDeadLetters():
                         self.dead_letters.append(key)
-                self.engine.written(act, len(self.log) - 1)
+                self.engine.on_write(act, len(self.log) - 1)
 
     def _append(self, key: bytes | None, mark: RetryLogRecord) -> None:
         self.log.append((key, mark._replace(claim=self.claim)))
@@ -120,13 +120,13 @@ class Process:
             failure = self._handler(key, self.now_ms)
             if failure is None:
                 self.done.add((number, offset))
-                partition.engine.succeeded(offset)
+                partition.engine.on_success(offset)
             else:
-                partition.engine.failed(offset, failure, self.now_ms)
+                partition.engine.on_failure(offset, failure, self.now_ms)
             partition.write()
         return len(found)
 
     def arrive(self, partition: int, key: bytes) -> None:
         """Append a record to a partition."""
         self._keys[partition].append(key)
-        self.partitions[partition].engine.fetched([(len(self._keys[partition]) - 1, key, 0)])
+        self.partitions[partition].engine.on_fetch([(len(self._keys[partition]) - 1, key, 0)])

@@ -20,7 +20,7 @@ from tests.ottla.retries.world import KEYS, World
 from tests.support.seeds import seeds
 
 RETRY = Retry(attempts=8, backoff=Exponential("100ms", "2s"), in_memory=2, in_memory_for="400ms", outage_timeout="5m")
-CRASHED = attempt_mark(RetryRecordType.ATTEMPT, 7, -1, UNTRIED.begun(0, 0, alone=False, crashes=1))
+CRASHED = attempt_mark(RetryRecordType.ATTEMPT, 7, -1, UNTRIED.before_call(0, 0, alone=False, crashes=1))
 """The retry log's entry if a process died while it handled record 7."""
 
 
@@ -111,26 +111,26 @@ def begun(engine: RetryEngine, now_ms: int) -> list[HandlerCall]:
 def test_a_redrive_lets_no_record_reach_the_retry_log_before_a_running_one_of_its_key(redriven_offset: int) -> None:
     """The next owner would take the running record for finished."""
     engine = RetryEngine(RETRY, RetryLogState(), 10, "")
-    engine.fetched([(10, b"a", 0)])
+    engine.on_fetch([(10, b"a", 0)])
     assert len(begun(engine, 0)) == 1
-    engine.redriven(b"a", Redrive([RedrivenRecord(redriven_offset, 0, 0)]))
-    engine.fetched([(17, b"a", 0)])
-    assert engine.take() == []
-    engine.failed(10, Failure(False), 0)
-    assert [action.offset for action in engine.take() if isinstance(action, StoreForRetry)] == [10, 17]
+    engine.on_redrive(b"a", Redrive([RedrivenRecord(redriven_offset, 0, 0)]))
+    engine.on_fetch([(17, b"a", 0)])
+    assert engine.take_actions() == []
+    engine.on_failure(10, Failure(False), 0)
+    assert [action.offset for action in engine.take_actions() if isinstance(action, StoreForRetry)] == [10, 17]
 
 
 def write_all(engine: RetryEngine, state: RetryLogState) -> list[int]:
     """Carry out the engine's actions, apply its resolutions to `state`, and return the new dead letters."""
     dead_letters = []
-    while actions := engine.take():
+    while actions := engine.take_actions():
         for action in actions:
             if isinstance(action, ResolveRetry):
                 mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, action.offset, action.dead_letter, how=action.how)
                 state.read(0, action.key, mark)
             elif isinstance(action, SendToDeadLetters):
                 dead_letters.append(action.offset)
-            engine.written(action, 0)
+            engine.on_write(action, 0)
     return dead_letters
 
 
@@ -140,14 +140,14 @@ def test_a_dead_letter_of_a_batch_waits_for_the_earlier_records_of_its_key(after
     retry, state = copy(RETRY), RetryLogState()
     retry.after_exhaustion = after
     engine = RetryEngine(retry, RetryLogState(), 10, "", HandlerLimits(together=True))
-    engine.fetched([(10, b"a", 0), (11, b"a", 0)])
+    engine.on_fetch([(10, b"a", 0), (11, b"a", 0)])
     assert len(begun(engine, 0)) == 2
-    engine.failed(11, Failure(non_retryable=True), 0)
-    assert (write_all(engine, state), begun(engine, 0), state.is_over(10, b"a")) == ([], [], False)
+    engine.on_failure(11, Failure(non_retryable=True), 0)
+    assert (write_all(engine, state), begun(engine, 0), state.has_left_source(10, b"a")) == ([], [], False)
     if fails:
-        engine.failed(10, Failure(non_retryable=False), 0)
+        engine.on_failure(10, Failure(non_retryable=False), 0)
     else:
-        engine.succeeded(10)
+        engine.on_success(10)
     assert 11 in write_all(engine, state)
 
 
@@ -155,52 +155,52 @@ def test_the_records_of_a_closed_key_wait_for_the_one_that_runs() -> None:
     retry, state = copy(RETRY), RetryLogState()
     retry.after_exhaustion = AfterExhaustion.FOLLOW
     engine = RetryEngine(retry, RetryLogState(), 10, "")
-    engine.fetched([(10, b"a", 0), (11, b"a", 0)])
+    engine.on_fetch([(10, b"a", 0), (11, b"a", 0)])
     assert len(begun(engine, 0)) == 1
-    engine.redriven(b"a", Redrive([RedrivenRecord(5, 0, 0)]))
-    engine.redriven(b"a", Redrive(given_up=[5]))
-    assert (write_all(engine, state), state.is_over(10, b"a")) == ([5], False)
-    engine.succeeded(10)
+    engine.on_redrive(b"a", Redrive([RedrivenRecord(5, 0, 0)]))
+    engine.on_redrive(b"a", Redrive(given_up=[5]))
+    assert (write_all(engine, state), state.has_left_source(10, b"a")) == ([5], False)
+    engine.on_success(10)
     assert write_all(engine, state) == [11]
 
 
 def test_a_crash_repeats_no_committed_record() -> None:
     engine = RetryEngine(RETRY, RetryLogState(), 0, "")
     records = [(offset, b"%d" % offset, 0) for offset in range(10)]
-    engine.fetched(records)
+    engine.on_fetch(records)
     assert len(begun(engine, 0)) == 10
     for offset in (1, 2, 3, 5, 9):
-        engine.succeeded(offset)
+        engine.on_success(offset)
     committed, metadata = engine.position()
     assert committed == 0
     again = RetryEngine(RETRY, RetryLogState(), committed, metadata)
-    again.fetched(records)
+    again.on_fetch(records)
     assert [each.offset for each in begun(again, 0)] == [0, 4, 6, 7, 8]
     assert again.position() == (committed, metadata)
 
 
 def test_only_the_failing_key_waits() -> None:
     engine = RetryEngine(RETRY, RetryLogState(), 0, "")
-    engine.fetched([(0, b"a", 0), (1, b"a", 0), (2, b"b", 0)])
+    engine.on_fetch([(0, b"a", 0), (1, b"a", 0), (2, b"b", 0)])
     assert begun(engine, 0) == [HandlerCall(0, 1, None), HandlerCall(2, 1, None)]
-    engine.failed(0, Failure(), 0)
-    engine.succeeded(2)
+    engine.on_failure(0, Failure(), 0)
+    engine.on_success(2)
     assert engine.position()[0] == 0
     assert begun(engine, 99) == []
     assert begun(engine, 100) == [HandlerCall(0, 2, None)]
-    engine.failed(0, Failure(), 100)
-    first, second = engine.take()
+    engine.on_failure(0, Failure(), 100)
+    first, second = engine.take_actions()
     assert (first, second) == (StoreForRetry(0, Attempts(2, 300, failed_ms=0, proven=True)), StoreForRetry(1, UNTRIED))
-    engine.written(first, 7)
-    engine.written(second, 8)
+    engine.on_write(first, 7)
+    engine.on_write(second, 8)
     committed, metadata = engine.position()
     assert (committed, retry_summary.read(metadata)) == (3, RetrySummary(waiting=2, due_ms=300))
-    engine.fetched([(3, b"a", 0), (4, b"b", 0)])
+    engine.on_fetch([(3, b"a", 0), (4, b"b", 0)])
     assert begun(engine, 100) == [HandlerCall(4, 1, None)]
-    assert engine.take() == [StoreForRetry(3, UNTRIED)]
+    assert engine.take_actions() == [StoreForRetry(3, UNTRIED)]
     assert begun(engine, 300) == []
-    (attempt,) = engine.take()
-    engine.written(attempt, 9)
+    (attempt,) = engine.take_actions()
+    engine.on_write(attempt, 9)
     assert begun(engine, 300) == [HandlerCall(0, 3, RecordLocation(7))]
 
 
@@ -210,8 +210,8 @@ def test_retries_leave_half_of_the_slots_to_others() -> None:
         retry_state.read(offset, b"%d" % offset, RetryLogRecord(RetryRecordType.IN_RETRY_LOG, -1, offset))
     engine = RetryEngine(RETRY, retry_state, 40, "")
     assert not begun(engine, 0)
-    assert sum(isinstance(each, StoreAttempt) for each in engine.take()) == 8
-    engine.fetched([(40 + offset, b"new %d" % offset, 0) for offset in range(40)])
+    assert sum(isinstance(each, StoreAttempt) for each in engine.take_actions()) == 8
+    engine.on_fetch([(40 + offset, b"new %d" % offset, 0) for offset in range(40)])
     assert len(begun(engine, 0)) == 8
 
 
@@ -219,44 +219,44 @@ def test_an_attempt_of_a_crash_suspect_is_stored_before_it_runs() -> None:
     retry_state = RetryLogState()
     retry_state.read(0, b"a", CRASHED)
     engine = RetryEngine(RETRY, retry_state, 6, "", calls=ProcessCalls().join())
-    engine.fetched([(6, b"a", 0), (7, b"b", 0)])
+    engine.on_fetch([(6, b"a", 0), (7, b"b", 0)])
     assert begun(engine, 0) == [HandlerCall(6, 1, None)]
-    (attempt,) = engine.take()
+    (attempt,) = engine.take_actions()
     assert isinstance(attempt, StoreAttempt)
     assert (attempt.tries.how, attempt.tries.calls, attempt.tries.counted) == (RUNNING, 2, 1)
     assert not begun(engine, 0)
-    engine.written(attempt, 1)
+    engine.on_write(attempt, 1)
     assert begun(engine, 0) == [HandlerCall(7, 2, None)]
 
 
 def test_nothing_of_a_key_is_stored_for_retry_while_one_of_its_records_runs() -> None:
     engine = RetryEngine(RETRY, RetryLogState(), 10, "")
-    engine.fetched([(10, b"a", 0), (11, b"a", 0)])
+    engine.on_fetch([(10, b"a", 0), (11, b"a", 0)])
     assert begun(engine, 0) == [HandlerCall(10, 1, None)]
-    engine.redriven(b"a", Redrive([RedrivenRecord(5, 0, 0)]))
-    assert not engine.take(), "a crash now would take 10 for finished"
-    engine.succeeded(10)
-    assert engine.take() == [StoreForRetry(11, UNTRIED)]
+    engine.on_redrive(b"a", Redrive([RedrivenRecord(5, 0, 0)]))
+    assert not engine.take_actions(), "a crash now would take 10 for finished"
+    engine.on_success(10)
+    assert engine.take_actions() == [StoreForRetry(11, UNTRIED)]
 
 
 def test_a_batch_waits_for_a_record_whose_attempt_is_stored_first() -> None:
     retry_state = RetryLogState()
     retry_state.read(0, b"a", CRASHED)
     engine = RetryEngine(RETRY, retry_state, 7, "", HandlerLimits(together=True), calls=ProcessCalls().join())
-    engine.fetched([(7, b"a", 0), (8, b"a", 0)])
+    engine.on_fetch([(7, b"a", 0), (8, b"a", 0)])
     assert not begun(engine, 0)
-    (attempt,) = engine.take()
-    engine.written(attempt, 1)
+    (attempt,) = engine.take_actions()
+    engine.on_write(attempt, 1)
     assert [each.offset for each in begun(engine, 0)] == [7, 8]
 
 
 def next_owner(engine: RetryEngine, retry_state: RetryLogState, records: list[tuple[int, bytes, int]]) -> RetryEngine:
     """Return the next owner's engine, which has read the previous owner's writes and fetched the same records."""
-    for at, act in enumerate(engine.take()):
+    for at, act in enumerate(engine.take_actions()):
         assert isinstance(act, StoreAttempt)
         retry_state.read(at, None, attempt_mark(RetryRecordType.ATTEMPT, act.offset, act.dead_letter, act.tries))
     found = RetryEngine(Retry(attempts=3), retry_state, 0, "")
-    found.fetched(records)
+    found.on_fetch(records)
     return found
 
 
@@ -270,46 +270,46 @@ def test_only_the_record_that_ends_its_consumer_is_given_up() -> None:
         assert [(each.offset, each.attempt, each.alone) for each in runs] == [
             (offset, attempt, False) for offset in range(10)
         ]
-        assert not any(engine.abandoned(each.offset, 0, alone=False) for each in runs)
+        assert not any(engine.on_abandon(each.offset, 0, alone=False) for each in runs)
         engine = next_owner(engine, retry_state, records)
     assert not begun(engine, 0), "others go first"
     last = begun(engine, engine.next_due_ms)
     assert len(last) == 10
     assert all(each.alone and each.attempt == 3 for each in last)
-    assert not engine.abandoned(3, 0, alone=False)
-    assert engine.abandoned(4, 0, alone=True)
-    assert [each.offset for each in engine.take() if isinstance(each, SendToDeadLetters)] == [4]
+    assert not engine.on_abandon(3, 0, alone=False)
+    assert engine.on_abandon(4, 0, alone=True)
+    assert [each.offset for each in engine.take_actions() if isinstance(each, SendToDeadLetters)] == [4]
 
 
 def test_cleaning_the_retry_log_keeps_the_attempts_of_a_record_in_memory() -> None:
     engine = RetryEngine(Retry(attempts=3), RetryLogState(), 0, "")
-    engine.fetched([(0, b"failed", 0), (1, b"running", 0)])
+    engine.on_fetch([(0, b"failed", 0), (1, b"running", 0)])
     begun(engine, 0)
-    engine.failed(0, Failure(after_ms=0, kept=True), 0)
-    assert [(mark.offset, mark.attempts) for mark in engine.counted()] == [(0, 1)]
+    engine.on_failure(0, Failure(after_ms=0, is_logged=True), 0)
+    assert [(mark.offset, mark.attempts) for mark in engine.attempt_marks()] == [(0, 1)]
 
 
 def test_a_record_may_succeed_before_its_failed_attempt_is_written() -> None:
     engine = RetryEngine(Retry(attempts=3), RetryLogState(), 0, "")
-    engine.fetched([(0, b"key", 0)])
+    engine.on_fetch([(0, b"key", 0)])
     begun(engine, 0)
-    engine.failed(0, Failure(after_ms=0, kept=True), 0)
-    (action,) = engine.take()
+    engine.on_failure(0, Failure(after_ms=0, is_logged=True), 0)
+    (action,) = engine.take_actions()
     begun(engine, 0)
-    engine.succeeded(0)
+    engine.on_success(0)
     assert engine.key_of(0) == 0
-    engine.written(action, 0)
+    engine.on_write(action, 0)
 
 
 def test_the_position_passes_deleted_records_that_the_last_commit_lists_as_finished() -> None:
     before = RetryEngine(RETRY, RetryLogState(), 0, "")
-    before.fetched([(offset, None, 0) for offset in range(5)])
+    before.on_fetch([(offset, None, 0) for offset in range(5)])
     for call in begun(before, 0)[1:]:
-        before.succeeded(call.offset)
+        before.on_success(call.offset)
     engine = RetryEngine(RETRY, RetryLogState(), *before.position())
     for offset in (0, 100):
-        engine.fetched([(offset, None, 0)])
-        engine.succeeded(*(call.offset for call in begun(engine, 0)))
+        engine.on_fetch([(offset, None, 0)])
+        engine.on_success(*(call.offset for call in begun(engine, 0)))
     assert engine.position() == (101, encode(101, ()))
 
 
@@ -317,10 +317,10 @@ def test_exact_commits_list_every_finished_record_however_many_are_fetched() -> 
     """One key is stuck, and another one alternates with it. The next owner continues with the same commit."""
     limits, records = HandlerLimits(exact_commits=True), [(n, b"%d" % (n % 2), 0) for n in range(10_000)]
     engine, finished = RetryEngine(RETRY, RetryLogState(), 0, "", limits), list[int]()
-    engine.fetched(records)
+    engine.on_fetch(records)
     while (call := engine.begin_call(0)) is not None:
         if call.offset:
-            engine.succeeded(call.offset)
+            engine.on_success(call.offset)
             finished.append(call.offset)
     committed, metadata = engine.position()
     assert [span.start for span in decode(committed, metadata)] == finished
@@ -328,11 +328,11 @@ def test_exact_commits_list_every_finished_record_however_many_are_fetched() -> 
     for owner in (engine, RetryEngine(RETRY, RetryLogState(), committed, metadata, limits)):
         assert owner.room
         if owner is engine:
-            owner.returned(0)
+            owner.on_cancel(0)
         else:
-            owner.fetched(records)
+            owner.on_fetch(records)
         rest = []
         while (call := owner.begin_call(0)) is not None:
-            owner.succeeded(call.offset)
+            owner.on_success(call.offset)
             rest.append(call.offset)
         assert sorted(finished + rest) == list(range(10_000))

@@ -138,8 +138,8 @@ def test_a_call_that_began_before_the_first_success_is_not_one_of_the_new_attemp
     assert engine.begin_call(MINUTE_MS)
     process.arrive(0, b"good")
     assert engine.begin_call(MINUTE_MS)
-    engine.succeeded(1)
-    assert not engine.failed(0, Failure(), MINUTE_MS)
+    engine.on_success(1)
+    assert not engine.on_failure(0, Failure(), MINUTE_MS)
     process.run(HOUR_MS)
     assert (process.dead_letters, process.tries[b"bad"]) == ([b"bad"], 2)
 
@@ -190,11 +190,11 @@ def test_a_user_ends_the_wait() -> None:
     process = Process(Retry(), [[b"a", b"b"]], lambda *_: Failure())
     process.run(HOUR_MS)
     engine = process.partitions[0].engine
-    engine.redriven(None, Redrive(given_up=[0]))
+    engine.on_redrive(None, Redrive(given_up=[0]))
     process.run(HOUR_MS + 1)
     assert process.dead_letters == [b"a"]
     before = process.tries[b"b"]
-    engine.redriven(None, Redrive(retry_now=[1]))
+    engine.on_redrive(None, Redrive(retry_now=[1]))
     process.run(HOUR_MS + 2)
     assert process.tries[b"b"] == before + 1
 
@@ -205,6 +205,6 @@ def test_the_next_owner_gives_up_what_a_user_did_not_want() -> None:
     retry_state.read(1, b"a", RetryLogRecord(RetryRecordType.REDRIVE), Redrive(given_up=[7]).value())
     engine = RetryEngine(Retry(), retry_state, 8, "")
     assert engine.begin_call(0) is None
-    (act,) = engine.take()
+    (act,) = engine.take_actions()
     assert isinstance(act, SendToDeadLetters)
     assert act.unwanted

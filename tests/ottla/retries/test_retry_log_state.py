@@ -49,14 +49,14 @@ def test_a_dead_letter_redriven_twice_returns_once() -> None:
 
 def test_a_graceful_leave_does_not_count_as_a_crash() -> None:
     vain = [RetryLogRecord(RetryRecordType.CLAIM, offset=5)] * 4
-    assert read(*vain).claims_in_vain == 3
+    assert read(*vain).claims_without_progress == 3
     assert (
         read(
             *vain, RetryLogRecord(RetryRecordType.LEFT, 3), RetryLogRecord(RetryRecordType.CLAIM, offset=5)
-        ).claims_in_vain
+        ).claims_without_progress
         == 0
     )
-    assert read(*vain, RetryLogRecord(RetryRecordType.CLAIM, offset=6)).claims_in_vain == 0
+    assert read(*vain, RetryLogRecord(RetryRecordType.CLAIM, offset=6)).claims_without_progress == 0
 
 
 def test_a_retry_of_a_deleted_topic_is_an_orphan_until_it_is_a_dead_letter() -> None:
@@ -68,5 +68,5 @@ def test_a_retry_of_a_deleted_topic_is_an_orphan_until_it_is_a_dead_letter() -> 
     retry_state = read(*in_retry_log)
     assert list(retry_state.orphans) == [7]
     assert not list(retry_state.waiting())
-    assert not retry_state.is_over(7, b"ann")
+    assert not retry_state.has_left_source(7, b"ann")
     assert not read(*in_retry_log, RetryLogRecord(RetryRecordType.RESOLVED, 2, 7, how=Resolution.ORPHANED)).orphans

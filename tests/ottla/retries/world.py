@@ -110,7 +110,7 @@ class Owner:
             self.running += [HandlerCall(offset, 1, None) for offset in self.batch]
         while not self.batch and (run := engine.begin_call(world.now_ms)) is not None:
             self.running.append(run)
-        self.appending.extend(engine.take())
+        self.appending.extend(engine.take_actions())
         choice = rng.random()
         if choice < 0.3:
             self._fetch(rng.randint(1, 4))
@@ -129,7 +129,7 @@ class Owner:
         count = min(count, self.engine.room)
         records = self.world.source[self.read_to : self.read_to + count]
         self.read_to += len(records)
-        self.engine.fetched([(each.offset, each.key, 0) for each in records])
+        self.engine.on_fetch([(each.offset, each.key, 0) for each in records])
 
     def _call(self) -> None:
         """Finish one handler call, with one record or with the whole batch."""
@@ -150,19 +150,19 @@ class Owner:
         firsts.pop(None, None)
         followers = {run.offset for run in batch if run.offset > firsts.get(world.source[run.offset].key, NEVER_MS)}
         for offset in followers:
-            self.engine.returned(offset)
+            self.engine.on_cancel(offset)
         for run in batch:
             if run.offset in failing - followers:
                 non_retryable = world.source[run.offset].non_retryable
-                self.engine.failed(run.offset, Failure(non_retryable), world.now_ms)
+                self.engine.on_failure(run.offset, Failure(non_retryable), world.now_ms)
             elif run.offset not in followers:
                 assert run.offset not in world.over or self.is_zombie, "an old record came back"
                 world.effects.append(Effect(run.offset, self.generation))
                 world.overtaken |= world.hit_by_outage
                 if not at_once:
-                    self.engine.succeeded(run.offset)
+                    self.engine.on_success(run.offset)
         if at_once:
-            self.engine.batch_succeeded(at_once)
+            self.engine.on_batch_success(at_once)
 
     def _append(self, act: RetryAction) -> None:
         world = self.world
@@ -189,7 +189,7 @@ class Owner:
                 is_due = follows or unwanted or record.is_wrong or offset in world.overtaken
                 assert is_due, f"record {offset} was given up, but nothing is wrong"
                 world.dead_letters.append(DeadLetterCopy(offset, record.key))
-        self.engine.written(act, at)
+        self.engine.on_write(act, at)
 
     def _is_fenced(self) -> bool:
         """An owner ends when it sees another claim before its own record."""
@@ -212,15 +212,15 @@ class Owner:
         world.append(act.key, mark, wanted.value())
         if self._is_fenced():
             return
-        self.engine.redriven(act.key, wanted)
-        self.engine.written(act, 0)
+        self.engine.on_redrive(act.key, wanted)
+        self.engine.on_write(act, 0)
 
     def _look(self) -> None:
         """Apply others' redrives from the retry log."""
         for key, mark, value in self.world.log[self.seen :]:
             theirs = mark.how != str(self.generation)
             if mark.kind is RetryRecordType.REDRIVE and mark.claim == self.claim and theirs:
-                self.engine.redriven(key, read_redrive(value))
+                self.engine.on_redrive(key, read_redrive(value))
         self.seen = len(self.world.log)
 
     def _clean(self) -> None:
@@ -237,7 +237,7 @@ class Owner:
             mark = copy.mark._replace(claim=claim, how=copy.mark.how or str(self.generation))
             at = world.append(copy.key, mark, copy.value)
             if copy.mark.kind is RetryRecordType.IN_RETRY_LOG:
-                engine.moved(copy.mark.offset, RecordLocation(at))
+                engine.on_copy_moved(copy.mark.offset, RecordLocation(at))
             if world.rng.random() < 0.02:
                 world.rebalance()
         if world.claim == claim:
