@@ -361,15 +361,17 @@ class ReadRequest(_message.Message):
     """
     tail: _builtins.int
     """Instead of start: each partition starts this many offsets before the place where LATEST starts, or at its first
-    record. Compaction and transactions leave gaps between offsets, so you may get fewer records.
+    record. You get fewer records if compaction or transactions have left gaps, or if a key filters them. start may be
+    LATEST as well, for nodes that ignore tail.
     """
     skip_deleted: _builtins.bool
     """If unread records were deleted, continue at the first record that is left, instead of ending with OUT_OF_RANGE. See
     skipped_partitions. A truncated log and a topic that was created again still end the call.
     """
     key_partition_only: _builtins.bool
-    """With a key: read only the partition that Publish chooses for it. Records that another partitioner has put elsewhere
-    are missed. If added partitions move the key, the call ends with OUT_OF_RANGE, also when it is resumed.
+    """With a key, and without partitions: read only the partition that Publish chooses for it. Records that another
+    partitioner has put elsewhere are missed. If added partitions move the key, the call ends with OUT_OF_RANGE, also
+    when it is resumed.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:

@@ -102,10 +102,10 @@ class MessagingServiceServicer(object):
 
     def PublishConditional(self, request, context):
         """Appends records only if their partition has no record with any of their keys at or after the cursor's position.
-        Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt of this
-        request is or will be stored: catch up with Read, decide again, and send a new request. FAILED_PRECONDITION means
-        that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After these two, an earlier attempt
-        may have been stored. The caller needs the rights to write and to read the topic.
+        Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt with this
+        request id and cursor is or will be stored: catch up with Read, decide again, and use a new request id.
+        FAILED_PRECONDITION means that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After
+        these two, an earlier attempt may have been stored. The caller needs the rights to write and to read the topic.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -46,10 +46,10 @@ class MessagingServiceStub:
     """
     PublishConditional: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PublishConditionalRequest, _messaging_pb2.PublishConditionalResponse]
     """Appends records only if their partition has no record with any of their keys at or after the cursor's position.
-    Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt of this
-    request is or will be stored: catch up with Read, decide again, and send a new request. FAILED_PRECONDITION means
-    that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After these two, an earlier attempt
-    may have been stored. The caller needs the rights to write and to read the topic.
+    Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt with this
+    request id and cursor is or will be stored: catch up with Read, decide again, and use a new request id.
+    FAILED_PRECONDITION means that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After
+    these two, an earlier attempt may have been stored. The caller needs the rights to write and to read the topic.
     """
     StreamPublish: _grpc.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
@@ -89,10 +89,10 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     """
     PublishConditional: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PublishConditionalRequest, _messaging_pb2.PublishConditionalResponse]  # type: ignore[assignment]
     """Appends records only if their partition has no record with any of their keys at or after the cursor's position.
-    Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt of this
-    request is or will be stored: catch up with Read, decide again, and send a new request. FAILED_PRECONDITION means
-    that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After these two, an earlier attempt
-    may have been stored. The caller needs the rights to write and to read the topic.
+    Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt with this
+    request id and cursor is or will be stored: catch up with Read, decide again, and use a new request id.
+    FAILED_PRECONDITION means that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After
+    these two, an earlier attempt may have been stored. The caller needs the rights to write and to read the topic.
     """
     StreamPublish: _aio.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]  # type: ignore[assignment]
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
@@ -147,10 +147,10 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.PublishConditionalResponse, _abc.Awaitable[_messaging_pb2.PublishConditionalResponse]]:
         """Appends records only if their partition has no record with any of their keys at or after the cursor's position.
-        Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt of this
-        request is or will be stored: catch up with Read, decide again, and send a new request. FAILED_PRECONDITION means
-        that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After these two, an earlier attempt
-        may have been stored. The caller needs the rights to write and to read the topic.
+        Records of open and aborted transactions count. Otherwise the call fails with ABORTED, and no attempt with this
+        request id and cursor is or will be stored: catch up with Read, decide again, and use a new request id.
+        FAILED_PRECONDITION means that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After
+        these two, an earlier attempt may have been stored. The caller needs the rights to write and to read the topic.
         """
 
     @_abc_1.abstractmethod

@@ -35,7 +35,8 @@ class ConditionalPublishService:
         """Begin to publish a batch unless its keys were written since the cursor. Raises CursorTooOldError."""
         position = cursor.positions.get(partition)
         if position is None:
-            raise CursorTooOldError(f"the cursor has no position for {topic}-{partition}, to which the keys belong")
+            reason = f"the cursor has no position for {topic}-{partition}, to which the keys belong"
+            raise CursorTooOldError(reason, "get one from a Read that includes this partition")
         request = ConditionalBatch(batch, position.offset, Continuation(cursor.topic_id, position.last_epoch))
         destination = _PartitionLeader(self._leaders, caller, topic, partition)
         return self._rounds.submit(destination, request, len(batch), max_wait_s)

@@ -20,8 +20,8 @@ class CursorTooOldError(OttlaError):
 
     code = ErrorCode.CURSOR_TOO_OLD
 
-    def __init__(self, reason: str) -> None:
-        super().__init__(f"{reason}: catch up with Read, and decide again. An earlier attempt may have been stored")
+    def __init__(self, reason: str, remedy: str = "catch up with Read") -> None:
+        super().__init__(f"{reason}: {remedy}, and decide again. An earlier attempt may have been stored")
 
 
 class Conflict(NamedTuple):

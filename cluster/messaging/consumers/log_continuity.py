@@ -14,7 +14,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
 
-START_AGAIN = "start again without a cursor or offset, and rebuild what you have derived from the topic"
+START_AGAIN = "call Read again without a cursor or offset, and rebuild what you have derived from the topic"
 
 
 class Continuation(msgspec.Struct, frozen=True):
@@ -67,7 +67,7 @@ def find_discontinuity(partition: Partition, offset: int, continuation: Continua
     if offset < partition.start_offset:
         return RecordsDeletedError(
             f"offset {offset} of {partition.name} was deleted before it was read, by retention or on request, and the "
-            f"log now begins at {partition.start_offset}: {START_AGAIN}"
+            f"log now begins at {partition.start_offset}: {START_AGAIN}, or set skip_deleted"
         )
     if offset > partition.log.log_end_offset:
         return PositionTruncatedError(

@@ -47,6 +47,8 @@ class GrpcPublishConditional:
 def _check(request: pb.PublishConditionalRequest) -> None:
     """Raise InvalidRequestError for a request that is wrong whatever its topic is."""
     publish = request.publish
+    if not request.HasField("publish"):
+        raise InvalidRequestError("the request has no `publish`: put the topic, the records and the request id there")
     check_publish(publish)
     if not request.cursor:
         raise InvalidRequestError("the request has no cursor: send the last one that Read has returned for this topic")
