@@ -107,7 +107,7 @@ class ConnectCalls:
                 raise BusyError("this node is still starting: use another one")
             route = self._routes.get(request.path)
             if route is None:
-                reason = f"there is no method {request.path}; the methods for POST are {', '.join(self._routes)}"
+                reason = f"there is no method {request.path}; the unary methods are {', '.join(self._routes)}"
                 return failure(grpc.StatusCode.UNIMPLEMENTED, reason, 404)
             zipped = encoding == "gzip"
             return await self._serve(route, form, zipped, request.headers, sender)

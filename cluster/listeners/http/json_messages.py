@@ -116,8 +116,10 @@ def _expected_form(field: FieldDescriptor) -> str | None:
         return f"use one of {', '.join(field.enum_type.values_by_name)}"
     if field.message_type is not None and field.message_type.name == "Timestamp":
         return "use a time such as 2026-01-31T12:00:00Z; in a URL, write a plus sign as %2B"
-    if field.is_repeated and field.type == field.TYPE_INT32:
-        return "each item must be one integer; in a URL, repeat the parameter"
+    if field.type == field.TYPE_INT32:
+        return (
+            "each item must be one integer; in a URL, repeat the parameter" if field.is_repeated else "use an integer"
+        )
     return None
 
 
