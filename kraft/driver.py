@@ -151,7 +151,7 @@ class RaftDriver:
         self._wake.set()
 
     def peer_unreachable(self, node_id: int) -> None:
-        """Note that a peer's process is gone (connection refused). This is a hint: a wrong one does no harm.
+        """Record that a peer's process is gone (connection refused). This is a hint: a wrong one does no harm.
 
         Repeat the call while the process stays gone, because a message that was still in transit cancels the hint.
         """
@@ -373,7 +373,7 @@ class RaftDriver:
         self._writer.save_snapshot(describe(index, term, membership, data), data, self._snapshot_saved)
 
     def _snapshot_saved(self, snapshot: SnapshotMeta) -> int:
-        """Note that a snapshot is durable. Returns the new first index of the log."""
+        """Record that a snapshot is durable. Returns the new first index of the log."""
         self._node.compact(snapshot)
         return self._node.first_index
 

@@ -25,7 +25,7 @@ class SyncedEnd:
         self._file = disk.open(f"{folder}/{FILE_NAME}", create=True)
 
     def record_offset(self, offset: int) -> None:
-        """Note that everything before `offset` is durable. On a full disk, the bound stays lower."""
+        """Record that everything before `offset` is durable. On a full disk, the bound stays lower."""
         try:
             if self._file.size % _RECORD.size or self._file.size + _RECORD.size > BYTES_MAX:
                 self._file.truncate(0)

@@ -40,7 +40,7 @@ class LeaderEpochs:
         return self._epochs[-1] if self._epochs else UNDEFINED_EPOCH
 
     def assign(self, epoch: int, start_offset: int) -> bool:
-        """Note that `epoch` begins at `start_offset`; older epochs are ignored. Returns whether anything changed.
+        """Record that `epoch` begins at `start_offset`; older epochs are ignored. Returns whether anything changed.
 
         Epochs that began at or after that offset have no records left, so they are removed.
         """

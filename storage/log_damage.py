@@ -138,7 +138,7 @@ class LogDamage:
     # Changes.
 
     def suspect(self, segment: Segment) -> None:
-        """Note that a segment must be checked."""
+        """Record that a segment must be checked."""
         if segment not in self._suspects:
             self._segments[segment] = None
             self._suspects.add(segment)
@@ -146,25 +146,25 @@ class LogDamage:
             self.on_change.run()
 
     def note_check(self, segment: Segment) -> None:
-        """Note that `segment.damage` is up to date."""
+        """Record that `segment.damage` is up to date."""
         self.forget(segment)
         if segment.damage:
             self._segments[segment] = None
 
     def forget(self, segment: Segment) -> None:
-        """Note that a segment is no longer part of the log."""
+        """Record that a segment is no longer part of the log."""
         self._segments.pop(segment, None)
         self._suspects.discard(segment)
 
     def note_skipped(self, skipped: Iterable[range]) -> None:
-        """Note that the producer states were rebuilt without the batches at these offsets."""
+        """Record that the producer states were rebuilt without the batches at these offsets."""
         offsets = [offsets.start for offsets in skipped if offsets.stop > self._start_offset()]
         if offsets:
             self.incomplete_from = min(offsets if self.incomplete_from is None else [self.incomplete_from, *offsets])
             self.on_change.run()
 
     def note_complete(self) -> None:
-        """Note that the producer states were replaced."""
+        """Record that the producer states were replaced."""
         self.incomplete_from = None
 
     def set_repairable(self, is_repairable: bool) -> None:
@@ -172,10 +172,10 @@ class LogDamage:
         self.is_repairable = is_repairable
 
     def contest(self, offsets: range) -> None:
-        """Note that another replica has different batches at these offsets."""
+        """Record that another replica has different batches at these offsets."""
         known = self.contested or offsets
         self.contested = range(min(known.start, offsets.start), max(known.stop, offsets.stop))
 
     def settle_before(self, offset: int) -> None:
-        """Note that no batch before this offset is contested any more."""
+        """Record that no batch before this offset is contested any more."""
         self.contested = range(offset, self.contested.stop) or range(0)

@@ -51,7 +51,7 @@ class FlushState:
         return ticket
 
     def complete(self, ticket: FlushTicket) -> None:
-        """Note that the sync succeeded. Raises OSError when the next segment can't be renamed."""
+        """Record that the sync succeeded. Raises OSError when the next segment can't be renamed."""
         self._in_flight.remove(ticket)
         for segment in ticket.segments:
             segment.has_durable_name = True
@@ -59,7 +59,7 @@ class FlushState:
         self.publish()
 
     def forget(self, ticket: FlushTicket) -> None:
-        """Note that the sync failed or was abandoned: it has made nothing durable for certain."""
+        """Record that the sync failed or was abandoned: it has made nothing durable for certain."""
         self._in_flight.remove(ticket)
 
     def publish(self) -> None:
@@ -71,11 +71,11 @@ class FlushState:
                 self._files.publish(segment)
 
     def reset(self, offset: int) -> None:
-        """Note that the log was emptied and continues at `offset`."""
+        """Record that the log was emptied and continues at `offset`."""
         self.synced_offset = offset
 
     def truncate(self, offset: int) -> None:
-        """Note that the log was truncated to `offset`. Syncs in flight do not cover what is written there later."""
+        """Record that the log was truncated to `offset`. Syncs in flight do not cover what is written there later."""
         self.synced_offset = min(self.synced_offset, offset)
         for ticket in self._in_flight:
             ticket.end_offset = min(ticket.end_offset, offset)

@@ -328,7 +328,7 @@ class LogState:
         self.forget_lost_end()
 
     def forget_lost_end(self) -> None:
-        """Note that the records that a start has missed at the log's end no longer matter. Raises LogOfflineError."""
+        """Record that the records that a start has missed at the log's end no longer matter. Raises LogOfflineError."""
         try:
             self.files.lost_end.forget()
         except OSError as error:
@@ -392,7 +392,7 @@ class LogState:
         self._knows_superseding_end = False
 
     def confirm_superseding_end(self) -> None:
-        """Note that the assumed superseding end is the highest possible one; durable with the next checkpoint."""
+        """Record that the assumed superseding end is the highest possible one; durable with the next checkpoint."""
         self._knows_superseding_end = self.metadata_level > LEVEL_OF_0_1_0
 
     def _raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
@@ -400,7 +400,7 @@ class LogState:
         self.superseding_end = EpochEnd(max(leader_epoch, self.superseding_end.epoch), offset)
 
     def compacted_to(self, offset: int) -> None:
-        """Note that compaction has processed everything before `offset`."""
+        """Record that compaction has processed everything before `offset`."""
         assert offset <= self.log_end_offset, f"{self.folder} would be compacted beyond its end"
         self.first_dirty_offset = max(self.first_dirty_offset, offset)
 
@@ -441,7 +441,7 @@ class LogState:
         return self.flush_state.start_flush()
 
     def complete_flush(self, ticket: FlushTicket) -> None:
-        """Note that the ticket's files are synced. Raises LogOfflineError."""
+        """Record that the ticket's files are synced. Raises LogOfflineError."""
         if self.offline is not None:
             self.flush_state.forget(ticket)
             return
@@ -459,5 +459,5 @@ class LogState:
         return self.fence("sync", error)
 
     def abandon_flush(self, ticket: FlushTicket) -> None:
-        """Note that the sync was not waited for; another one will cover the same bytes."""
+        """Record that the sync was not waited for; another one will cover the same bytes."""
         self.flush_state.forget(ticket)

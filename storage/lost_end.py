@@ -100,14 +100,14 @@ class LostEnd:
                     file.close()
 
     def forget(self) -> None:
-        """Note that nothing is missing any more; durable with the log's next sync."""
+        """Record that nothing is missing any more; durable with the log's next sync."""
         for name in list(self._names):
             self._rename_to_damaged(name)
             del self._names[name]
         self.offset = 0
 
     def forget_unsynced(self, name: str) -> None:
-        """Note that the records after a hole are no longer needed; durable with the log's next sync."""
+        """Record that the records after a hole are no longer needed; durable with the log's next sync."""
         self._rename_to_damaged(name)
         del self.unsynced[name]
 

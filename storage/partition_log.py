@@ -148,7 +148,7 @@ class PartitionLog:
         return self._state.files.lost_end
 
     def forget_lost_end(self) -> None:
-        """Note that the lost end no longer matters. Raises DiskFullError, LogOfflineError."""
+        """Record that the lost end no longer matters. Raises DiskFullError, LogOfflineError."""
         self._state.forget_lost_end()
 
     def reconfigure(self, config: LogConfig) -> None:
@@ -194,7 +194,7 @@ class PartitionLog:
         return self._state.epochs.end_offset_for(epoch, self._state.log_end_offset)
 
     def assign_leader_epoch(self, epoch: int) -> None:
-        """Note that this node is the leader in `epoch` from here on, even before it appends anything (KIP-101)."""
+        """Record that this node is the leader in `epoch` from here on, even before it appends anything (KIP-101)."""
         self._state.epochs.assign(epoch, self._state.log_end_offset)
 
     def active_producers(self) -> Iterator[tuple[int, ProducerEntry]]:
@@ -337,7 +337,7 @@ class PartitionLog:
         return self._state.begin_flush()
 
     def complete_flush(self, ticket: FlushTicket) -> None:
-        """Note that the ticket's files are synced. Raises LogOfflineError."""
+        """Record that the ticket's files are synced. Raises LogOfflineError."""
         self._state.complete_flush(ticket)
 
     def fail_flush(self, ticket: FlushTicket, error: OSError) -> LogOfflineError:
@@ -345,7 +345,7 @@ class PartitionLog:
         return self._state.fail_flush(ticket, error)
 
     def abandon_flush(self, ticket: FlushTicket) -> None:
-        """Note that the sync was not waited for; another one will cover the same bytes."""
+        """Record that the sync was not waited for; another one will cover the same bytes."""
         self._state.abandon_flush(ticket)
 
     def fence(self, doing: str, error: OSError) -> LogOfflineError:

@@ -98,7 +98,7 @@ class SegmentFiles:
         return frozenset(self._void)
 
     def make_void(self, *names: SegmentName) -> None:
-        """Note that segments are no longer part of the log; their files stay until `remove_void`."""
+        """Record that segments are no longer part of the log; their files stay until `remove_void`."""
         self._void += names
 
     async def remove_void(self) -> None:

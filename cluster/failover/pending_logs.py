@@ -17,7 +17,7 @@ class PendingLogs:
         self._waiters: dict[TopicIdPartition, asyncio.Event] = {}
 
     def add_pending(self, identity: TopicIdPartition) -> None:
-        """Note that this replica's log will be created."""
+        """Record that this replica's log will be created."""
         self.identities.add(identity)
 
     def end_pending(self, identities: Iterable[TopicIdPartition]) -> None:

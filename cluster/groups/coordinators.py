@@ -166,7 +166,7 @@ class Coordinators:
             yield called
 
     def heartbeat_answered(self, group_id: str, member_id: str) -> None:
-        """Note that the heartbeat of a KIP-848 member was answered."""
+        """Record that the heartbeat of a KIP-848 member was answered."""
         with suppress(NotCoordinatorError):
             self._watches.heartbeat_answered(self._runtime.shard(group_id).machine, group_id, member_id)
 

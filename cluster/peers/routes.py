@@ -68,7 +68,7 @@ class Routes:
         self._contacts[peer_id] = _Contact(now_ms, offers)
 
     def note_refusal(self, peer_id: int, now_ms: int) -> None:
-        """Note that a peer has refused a connection, which ends the routes to it and through it."""
+        """Record that a peer has refused a connection, which ends the routes to it and through it."""
         self._contacts[peer_id] = _Contact(now_ms)
 
     def wanted(self, now_ms: int) -> list[int]:

@@ -329,7 +329,7 @@ class ReplicaManager:
         return any(not folder.endswith(DELETED_SUFFIX) for folder in self._directory.failed)
 
     def metadata_was_lost(self) -> None:
-        """Note that the ISRs may be outdated, so that a leader may lack any record that this node has now."""
+        """Record that the ISRs may be outdated, so that a leader may lack any record that this node has now."""
         self._unconfirmed = {opened: opened.log_end_offset for opened in self._directory.logs.values()}
         for partition in self.partitions.values():
             partition.unconfirmed_end = self._unconfirmed.pop(partition.log, 0)

@@ -16,7 +16,7 @@ class ChangedPartitions:
         self.has_timed_out = False
 
     def note(self, index: int) -> None:
-        """Note that a partition has changed."""
+        """Record that a partition has changed."""
         self._indexes[index] = None
         self._wake()
 

@@ -59,7 +59,7 @@ class FailedBatches:
         self._positions: OrderedDict[int, bool] = OrderedDict()
 
     def note_failure(self, batch: SequenceRange, error: OttlaError) -> None:
-        """Note that a batch has got an error, before or after it was appended."""
+        """Record that a batch has got an error, before or after it was appended."""
         self._remember(batch.end, is_retriable=error.retriable)
 
     def follows_rejection(self, batch: SequenceRange) -> bool:
@@ -67,13 +67,13 @@ class FailedBatches:
         return not self._positions.get(batch.start, True)
 
     def is_new_gap(self, batch: SequenceRange) -> bool:
-        """Note that a batch has met a gap, and return whether it has done so for the first time."""
+        """Record that a batch has met a gap, and return whether it has done so for the first time."""
         is_new = ~batch.start not in self._positions
         self._remember(~batch.start)
         return is_new
 
     def follows_failure(self, batch: SequenceRange) -> bool:
-        """Note that a batch has arrived, and return whether the batch before it has got a retriable error.
+        """Record that a batch has arrived, and return whether the batch before it has got a retriable error.
 
         Each failure is reported once. A producer that sends this batch again without the failed one has given that one
         up, so the gap is real.

@@ -82,7 +82,7 @@ class MetadataDelta:
             self.replay(record)
 
     def begin_term(self, term_id: bytes, offset: int) -> None:
-        """Note that the entry at `offset` is the first one of a term."""
+        """Record that the entry at `offset` is the first one of a term."""
         start = r.TermStart(term_id, offset)
         self.term_starts = (*self.term_starts[1 - TERMS_KEPT :], start)
 

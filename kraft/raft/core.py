@@ -143,7 +143,7 @@ class Core:
         self.commit_index = index
 
     def applied_to(self, index: int) -> None:
-        """Note that the state machine has applied everything up to `index`."""
+        """Record that the state machine has applied everything up to `index`."""
         assert self.applied_index <= index <= self.handed_index, (
             f"applied {index}, but {self.applied_index} was before and {self.handed_index} handed over"
         )

@@ -32,14 +32,14 @@ class Durability:
         self._sequence = 0
 
     def truncated(self, index: int) -> None:
-        """Note that the log was truncated at `index`: later entries that were handed over are no longer in it."""
+        """Record that the log was truncated at `index`: later entries that were handed over are no longer in it."""
         if index < self._next_index:
             self._truncate_from = min(index, self._truncate_from or index)
             self._next_index = index
         self._lower(index - 1)
 
     def installed(self, snapshot: SnapshotMeta, commit_index: int) -> None:
-        """Note that a snapshot has replaced the log. Until it is durable, only the committed part of the old
+        """Record that a snapshot has replaced the log. Until it is durable, only the committed part of the old
         log counts.
         """
         self._snapshot = snapshot
@@ -69,7 +69,7 @@ class Durability:
         return persist
 
     def persisted(self, sequence: int) -> SnapshotMeta | None:
-        """Note that everything up to `sequence` is durable. Returns the last snapshot among these writes, or None."""
+        """Record that everything up to `sequence` is durable. Returns the last snapshot among these writes, or None."""
         assert sequence <= self._sequence, f"persist {sequence} was never handed out"
         snapshot = None
         while self._outstanding and self._outstanding[0].sequence <= sequence:

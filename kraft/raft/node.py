@@ -175,7 +175,7 @@ class RaftNode:
             election.tick(core, now_ms)
 
     def peer_unreachable(self, node_id: int, now_ms: int) -> None:
-        """Note that a peer's process may be gone (its connections are refused). This is a hint: a wrong one does no
+        """Record that a peer's process may be gone (its connections are refused). This is a hint: a wrong one does no
         harm.
         """
         self._advance_clock(now_ms)
@@ -267,7 +267,7 @@ class RaftNode:
         return entries, core.handed_index < last
 
     def persisted(self, sequence: int, now_ms: int) -> None:
-        """Note that all Persists up to this one are durable."""
+        """Record that all Persists up to this one are durable."""
         core = self._core
         self._advance_clock(now_ms)
         was_durable = core.hard_state_is_durable
@@ -282,7 +282,7 @@ class RaftNode:
             replication.advance_commit(core, now_ms)
 
     def applied(self, index: int) -> None:
-        """Note that the state machine has applied everything up to `index`."""
+        """Record that the state machine has applied everything up to `index`."""
         self._core.applied_to(index)
 
     def snapshot_position(self) -> tuple[int, int, Membership]:

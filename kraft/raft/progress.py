@@ -51,7 +51,7 @@ class Progress(msgspec.Struct):
         return self.state is ReplicationState.PROBE and not self.probe_sent
 
     def sent_entries(self, last_index: int) -> None:
-        """Note that entries up to `last_index` were sent."""
+        """Record that entries up to `last_index` were sent."""
         if self.state is ReplicationState.REPLICATE:
             self.inflight.append(last_index)
             self.next_index = last_index + 1
@@ -59,7 +59,7 @@ class Progress(msgspec.Struct):
             self.probe_sent = True
 
     def matched(self, index: int) -> bool:
-        """Note that the follower has everything up to `index`. Returns whether this is progress."""
+        """Record that the follower has everything up to `index`. Returns whether this is progress."""
         while self.inflight and self.inflight[0] <= index:
             self.inflight.popleft()
         advanced = index > self.match_index

@@ -111,7 +111,7 @@ class PartitionWorkers:
         self._member, self.failed = member, asyncio.get_running_loop().create_future()
 
     def stop(self) -> None:
-        """Note that the app stops: late handlers may then end the process."""
+        """Record that the app stops: late handlers may then end the process."""
         if not self._stopping:
             self._forget_ended_handlers()
         self._stopping = True
@@ -346,7 +346,7 @@ class PartitionWorkers:
         return {where: OffsetAndMetadata(*position) for where, position in positions.items() if position is not None}
 
     def committed(self, positions: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
-        """Note that the group has committed positions."""
+        """Record that the group has committed positions."""
         for where, owned in self.all.items():
             if where in positions:
                 owned.worker.on_commit((positions[where].offset, positions[where].metadata))

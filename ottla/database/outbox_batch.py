@@ -117,7 +117,7 @@ class ClosedTopics:
         self._outages: dict[str, Outage] = {}
 
     def add(self, topic: str, error: Exception) -> None:
-        """Note that a topic refuses all records."""
+        """Record that a topic refuses all records."""
         now_s = asyncio.get_running_loop().time()
         outage = self._outages.setdefault(topic, Outage(f"records in ottla_outbox cannot be sent to {topic}"))
         self._until_s[topic] = now_s + outage.on_failure(error, now_s)

@@ -175,7 +175,7 @@ class PartitionWorker:
         return None if position == self._committed else position
 
     def on_commit(self, position: tuple[int, str]) -> None:
-        """Note that the group has committed a position."""
+        """Record that the group has committed a position."""
         self._committed = position
 
     async def run(self, on_error: Callable[[BaseException], None] | None = None) -> None:

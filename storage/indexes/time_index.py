@@ -37,7 +37,7 @@ class TimeIndex:
         return self._timestamps[index], self._offsets[index] + self.base_offset
 
     def append(self, timestamp_ms: int, offset: int) -> None:
-        """Note that the batch that begins with `offset` has the largest timestamp so far; ignored if it is
+        """Record that the batch that begins with `offset` has the largest timestamp so far; ignored if it is
         not larger.
         """
         relative = offset - self.base_offset

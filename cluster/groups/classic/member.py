@@ -80,7 +80,7 @@ class ClassicMember(msgspec.Struct):
         self.must_sync = False
 
     def sync(self, now_ms: int) -> None:
-        """Note that the member fetches its assignment."""
+        """Record that the member fetches its assignment."""
         self.must_sync = False
         self.renew_session(now_ms)
 

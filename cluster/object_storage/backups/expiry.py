@@ -34,7 +34,7 @@ class UsedOffsets:
         self._by_folder: dict[str, dict[UUID, tuple[int, float]]] = {}
 
     def add_log(self, topic_id: UUID, log: RemoteLog) -> None:
-        """Note that a topic or a restore point needs a log."""
+        """Record that a topic or a restore point needs a log."""
         # The URL is not compared, because two URLs may lead to one store.
         for chain in log.chains:
             used = self._by_folder.setdefault(chain.folder, {})
@@ -42,7 +42,7 @@ class UsedOffsets:
             used[topic_id] = min(start, log.start_offset), max(end, chain.root.end_offset)
 
     def add_point(self, point: RestorePoint) -> None:
-        """Note that a restore point is kept, and with it a note that it is damaged."""
+        """Record that a restore point is kept, and with it a note that it is damaged."""
         self._by_folder[point.key] = {UUID(int=0): (0, inf)}
 
     def is_needed(self, key: str) -> bool:

@@ -65,7 +65,7 @@ class LostObjects:
                     await self._write(url, new)
 
     async def note_damaged_point(self, url: str, point: RestorePoint) -> None:
-        """Note that the object of a restore point is damaged, so that a list of restore points reads it again."""
+        """Record that the object of a restore point is damaged, so that a list of restore points reads it again."""
         for notes_url in self._urls(url, point.cluster_id == self._node.cluster_id):
             with self.logging_errors():
                 await self._write(notes_url, [self._note(url, point.key, range(1), point.sequence)])

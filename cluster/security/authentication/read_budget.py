@@ -74,7 +74,7 @@ class ReadBudget(Generic[T]):
         return bool(self._first.waiting or self._later.waiting)
 
     def request_bytes(self, key: T, address: str, count: int, now_s: float) -> int:
-        """Note that `count` more bytes of a connection have arrived. Returns how many may pass at once."""
+        """Record that `count` more bytes of a connection have arrived. Returns how many may pass at once."""
         self._advance_time(now_s)
         self._connections.setdefault(key, _Connection(address)).waiting_bytes += count
         return self._pass_or_wait(key)

@@ -35,18 +35,18 @@ class BrokerDeaths:
         self._knows_restart = has_restarted
 
     def note_expired(self, image: MetadataImage, node_ids: Iterable[int]) -> None:
-        """Note that the leases of these brokers have expired."""
+        """Record that the leases of these brokers have expired."""
         for node_id in node_ids:
             if broker := image.brokers.get(node_id):
                 self._deaths[node_id] = broker.broker_epoch, Cause.EXPIRED
 
     def note_restart(self, previous: BrokerRegistration) -> None:
-        """Note that a new process waits to register in the place of this one."""
+        """Record that a new process waits to register in the place of this one."""
         self._deaths[previous.node_id] = previous.broker_epoch, Cause.RESTARTED
         self._knows_restart = True
 
     def note_heartbeat(self, node_id: int) -> bool:
-        """Note that a broker is alive, even if its lease had expired. Returns whether any other waits to be fenced."""
+        """Record that a broker is alive, even if its lease had expired. Returns whether any other waits to be fenced."""
         if (death := self._deaths.get(node_id)) and death[1] is Cause.EXPIRED:
             del self._deaths[node_id]
         return bool(self._deaths)

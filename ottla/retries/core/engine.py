@@ -256,7 +256,7 @@ class RetryEngine:
         return False
 
     def skip_to(self, offset: int) -> None:
-        """Note that all records of the source before an offset were fetched."""
+        """Record that all records of the source before an offset were fetched."""
         self._progress.skip_to(offset)
 
     def _add_to_queues(self, records: Sequence[tuple[int, bytes | None, int]]) -> None:
@@ -301,11 +301,11 @@ class RetryEngine:
             self._chosen_health.pop(offset).on_success(call[1])
 
     def on_skip(self, offset: int) -> None:
-        """Note that a record is finished without a call of the handler, which says nothing about an outage."""
+        """Record that a record is finished without a call of the handler, which says nothing about an outage."""
         self._finish(self._end_unsuccessful(offset))
 
     def on_batch_success(self, offsets: range) -> None:
-        """Note that the handler returned for all records of `begin_batch`."""
+        """Record that the handler returned for all records of `begin_batch`."""
         keys, began_ms = self._first_attempts.end_batch()
         if not keys:
             for offset in offsets:
@@ -373,7 +373,7 @@ class RetryEngine:
         return (id(self), record.offset) if record.queue.key is None else record.queue.key
 
     def await_acknowledgment(self, offset: int, *, has_memory: bool) -> int:
-        """Note that the handler has returned, and settles the record later.
+        """Record that the handler has returned, and settles the record later.
 
         Returns 0, unless such records fill the engine and nothing else can run. Then it returns their number.
 
@@ -393,7 +393,7 @@ class RetryEngine:
         self._wait_until_due(record)
 
     def on_abandon(self, offset: int, now_ms: int, *, alone: bool) -> bool:
-        """Note that a consumer ended without a result for the record. Returns whether the record is given up.
+        """Record that a consumer ended without a result for the record. Returns whether the record is given up.
 
         `alone` says that the consumer had no other record. Only then does the call use up an attempt, because a
         consumer with several records may never have looked at this one. When a record has had nearly as many calls as
@@ -422,7 +422,7 @@ class RetryEngine:
         self._moves.store_and_schedule(record.queue)
 
     def on_write(self, action: RetryAction, at: int) -> None:
-        """Note that an action was completed.
+        """Record that an action was completed.
 
         Args:
             at: The offset of the record in its topic.
@@ -448,7 +448,7 @@ class RetryEngine:
                 self._moves.on_dead_letter_written(record, follows=action.follows)
 
     def on_copy_moved(self, offset: int, place: RecordLocation) -> None:
-        """Note that a record was copied within the retry log."""
+        """Record that a record was copied within the retry log."""
         record = self._records.get(offset)
         if record is not None and record.stage is IN_RETRY_LOG:
             record.place = place

@@ -39,7 +39,7 @@ class HandlerHealth:
         return self.is_outage or any(handler.is_outage for handler in self.by_handler)
 
     def on_success(self, began_ms: int) -> None:
-        """Note that a call has returned that began at this time. This ends an outage."""
+        """Record that a call has returned that began at this time. This ends an outage."""
         self.successes += 1
         if began_ms > self._success_ms:  # This runs for each record, and `max` is slower.
             self._success_ms = began_ms
@@ -48,13 +48,13 @@ class HandlerHealth:
             self._update_outage()
 
     def on_failure(self, key: Hashable) -> None:
-        """Note that a call has raised an exception."""
+        """Record that a call has raised an exception."""
         if self._detects_outages and len(self._failing) < FAILING_KEYS_MAX:
             self._failing.add(key)
             self._update_outage()
 
     def forget(self, key: Hashable) -> None:
-        """Note that the failing record of a key was given up, so that it is no sign of an outage any more."""
+        """Record that the failing record of a key was given up, so that it is no sign of an outage any more."""
         self._failing.discard(key)
         self._update_outage()
         for handler in self.by_handler:

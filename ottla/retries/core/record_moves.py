@@ -107,7 +107,7 @@ class RecordMoves:
         self._scheduler.schedule(queue)
 
     def on_stored(self, record: PendingRecord, place: RecordLocation) -> None:
-        """Note that the retry log has a copy of the record, so that it is not read from the source again."""
+        """Record that the retry log has a copy of the record, so that it is not read from the source again."""
         record.stage, record.place = IN_RETRY_LOG, place
         self._progress.finish(record.offset)
         if record.pending_redrive is not None:
@@ -152,7 +152,7 @@ class RecordMoves:
             self._writes.send_to_dead_letters(record, follows=False)
 
     def on_dead_letter_written(self, record: PendingRecord, *, follows: bool) -> None:
-        """Note that a record was copied to the dead letters."""
+        """Record that a record was copied to the dead letters."""
         if not follows and self._after is AfterExhaustion.BLOCK:
             record.state = WAITING
             record.tries = record.tries._replace(due_ms=NEVER_MS)

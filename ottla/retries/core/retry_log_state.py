@@ -128,7 +128,7 @@ class RetryLogState:
         self.on_left_source(mark.offset, key, mark.dead_letter)
 
     def on_left_source(self, offset: int, key: bytes | None, dead_letter: int) -> None:
-        """Note that the group need not read a record of the source again.
+        """Record that the group need not read a record of the source again.
 
         Args:
             dead_letter: As in `RetryLogRecord`.

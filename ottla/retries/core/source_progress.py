@@ -25,7 +25,7 @@ class SourceProgress:
         """The number of fetched records that the group would have to read again after a crash."""
 
     def fetch(self, offset: int) -> bool:
-        """Note that the next record was fetched. Returns False if it was finished before the last commit."""
+        """Record that the next record was fetched. Returns False if it was finished before the last commit."""
         if offset > self._next:
             self.skip_to(offset)
         self._next = self._after_record = offset + 1
@@ -43,7 +43,7 @@ class SourceProgress:
         return True
 
     def skip_to(self, offset: int) -> None:
-        """Note that no further record precedes an offset. Compaction, markers and aborted records leave such gaps."""
+        """Record that no further record precedes an offset. Compaction, markers and aborted records leave such gaps."""
         start = self._next
         if offset <= start:
             return
@@ -60,7 +60,7 @@ class SourceProgress:
             self._finished.add(start, end)
 
     def finish(self, offset: int, count: int = 1) -> None:
-        """Note that the group need not read fetched records again, from `offset` on."""
+        """Record that the group need not read fetched records again, from `offset` on."""
         self.unfinished -= count
         end = offset + count
         self._finished.add(offset, end)

@@ -216,7 +216,7 @@ class CallQueue(Generic[T]):
         return removed
 
     def note_request(self, call: T, size: int, now_s: float, deadline_s: float) -> None:
-        """Note that the request of an admitted call has arrived, with `size` bytes."""
+        """Record that the request of an admitted call has arrived, with `size` bytes."""
         entry = self._leave_state(call)
         assert entry.state in (_State.READING, _State.SLOW), entry.state
         entry.state, self._running[call] = _State.RUNNING, now_s + RUNNING_S

@@ -385,7 +385,7 @@ class _Call:
         return request
 
     def expect_more(self) -> None:
-        """Note that another write, or the end of the call, follows the next write without any wait."""
+        """Record that another write, or the end of the call, follows the next write without any wait."""
         self._has_more = True
 
     async def write(self, response: object) -> None:

@@ -55,7 +55,7 @@ class ProcessingLimit:
         self._is_timing = False
 
     def note_write(self, *, has_records: bool) -> None:
-        """Note that a write begins. It blocks while the client does not read."""
+        """Record that a write begins. It blocks while the client does not read."""
         if not self._has_records:
             self._steps = 0
         self._has_records |= has_records
@@ -63,7 +63,7 @@ class ProcessingLimit:
         self._set_timer()
 
     def note_written(self) -> None:
-        """Note that the write has ended."""
+        """Record that the write has ended."""
         self._is_writing = False
 
     def note_request(self, *, has_records: bool) -> None:
