@@ -16,7 +16,7 @@ LENGTH_END = 12
 """A batch begins with its base offset and its length, which is never zero."""
 MAGIC_AT = 16
 SECTOR_BYTES = 512
-"""A disk stores at least so many aligned bytes together."""
+"""A disk stores at least this many aligned bytes together."""
 _length_epoch_crc = Struct(">8xIIxI").unpack_from
 
 

@@ -36,7 +36,7 @@ PAGE_BYTES = 4096
 MISDIRECTED_BYTES_MAX = 4 << 20
 """The assumed limit of one write to a device, and so of the distance between the two batches that it tears."""
 SUM_STEP_BYTES = 16 << 10
-"""The CRCs in so many bytes are summed at once."""
+"""The CRCs in this many bytes are summed at once."""
 UNREADABLE = "the disk cannot read it"
 NO_BYTES = "the file ends too early"
 REPLACED = "it was replaced with other records"

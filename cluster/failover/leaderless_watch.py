@@ -61,7 +61,7 @@ MAX_PAUSE_S = 0.5
 ANSWER_S = 1.0
 """How long a node may take to answer. One that is later counts as silent in this round."""
 EPOCH_ENDS_MAX = 16
-"""A log reports the ends of so many earlier leader epochs. It cannot show that it contains a log that ends before."""
+"""A log reports the ends of this many earlier leader epochs. It cannot show that it contains a log that ends before."""
 
 _ELECTION_EVENTS = {
     Outcome.CLEAN: (logging.INFO, "the logs of restarted replicas were compared, the most complete one leads"),

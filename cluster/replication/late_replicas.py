@@ -17,11 +17,11 @@ from ottla.kraft.metadata.degradation import Lateness
 
 SAMPLE_MS = 500
 LATE_SAMPLES = 2
-"""A replica is late if it still lacks a record so many samples later."""
+"""A replica is late if it still lacks a record this many samples later."""
 RECENT_SAMPLES = 20
-"""`Lateness.recent_ms` covers so many samples."""
+"""`Lateness.recent_ms` covers this many samples."""
 BUSY_BYTES, BUSY_SAMPLES = 512 << 10, 4
-"""A follower is busy if it has acknowledged so many bytes within so many samples, without catching up."""
+"""A follower is busy if it has acknowledged this many bytes within this many samples, without catching up."""
 
 
 class _Wait(NamedTuple):

@@ -15,7 +15,7 @@ AMOUNT_MIN = 0.001
 BASELINE_S = 3.0
 """The healthy time before a lasting fault, in which the normal latency is measured."""
 ADAPTATION_S = 10.0
-"""So long after the start of a lasting fault, the service must be normal again."""
+"""This long after the start of a lasting fault, the service must be normal again."""
 LASTING_MIN_S = ADAPTATION_S + 4
 QUIET_MIN_S = 10.0
 COMMAND_WAIT_MIN_S = 5.0
@@ -82,9 +82,9 @@ class Workload(_Section, frozen=True):
     swarm: bool = False
     """Each seed runs only some of the clients."""
     timestamp_age: Annotated[float, Meta(gt=0, le=10**9)] | None = None
-    """The timestamps of the records are so many seconds old, except those of `publish`."""
+    """The timestamps of the records are this many seconds old, except those of `publish`."""
     padding_bytes: Annotated[int, Meta(ge=0, le=100_000)] = 0
-    """Each record has a header of so many random bytes, except those of `publish`."""
+    """Each record has a header of this many random bytes, except those of `publish`."""
 
     def for_seed(self, seed: int) -> "Workload":
         """Return the clients of a seed. With `swarm`, these are one producer and one other choice from the lists.
@@ -322,7 +322,7 @@ class SimulatorOptions(_Section, frozen=True):
     large_records: bool = False
     """The producers `grpc` and `kafka` send compressed records that are too large to decode on the event loop."""
     hosts: Annotated[int, Meta(ge=3, le=9)] | None = None
-    """The nodes share so many hosts, and the first node of each host votes."""
+    """The nodes share this many hosts, and the first node of each host votes."""
     uneven_hosts: bool = False
     """With `hosts`, all nodes that do not vote run on the first host."""
     safe_stop_seconds: Annotated[float, Meta(ge=0, le=600)] = 0.0
@@ -367,7 +367,7 @@ class FaultRule(_Section, frozen=True):
     seconds: Seconds = 2.0
     """How long a fault lasts."""
     at: Annotated[float, Meta(ge=0, le=86_400)] | None = None
-    """Inject the fault once, so many seconds after the start, instead of repeatedly."""
+    """Inject the fault once, this many seconds after the start, instead of repeatedly."""
     seed: int | None = None
     """Decides what the role leaves open, and the strength. By default it is drawn from the scenario's seed."""
     amount: Annotated[float, Meta(ge=-(10**9), le=10**9)] | None = None

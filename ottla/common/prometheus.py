@@ -12,7 +12,7 @@ from ottla.common.histogram import Durations
 
 SERIES_MAX = 20_000
 MAX_SERIES_PER_STEP = 100
-"""`render` yields to the event loop after so many, because a scrape must not delay requests."""
+"""`render` yields to the event loop after this many, because a scrape must not delay requests."""
 FIRST_BUCKET, LAST_BUCKET = 18, 35
 """From a quarter of a millisecond to half a minute."""
 

@@ -470,7 +470,7 @@ class Cluster:
                 node that never responds.
             drop: Process the request and close the connection, as a node does that dies before it responds.
             client_id: Intercept only the requests of this client.
-            times: Intercept at most so many requests.
+            times: Intercept at most this many requests.
 
         Returns:
             A fault whose block gets an object with the `count` of the intercepted requests.

@@ -27,7 +27,7 @@ IDLE_ITERATIONS = 5
 """After this many iterations of the event loop without activity, the apps are considered idle."""
 HANDLER_S = 30.0
 SENDER_S = 5.0
-"""A producer that delivers nothing for so long is not running: its event loop has ended."""
+"""A producer that delivers nothing for this long is not running: its event loop has ended."""
 
 
 class RunningApps:

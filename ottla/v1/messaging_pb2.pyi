@@ -540,7 +540,7 @@ class Subscription(_message.Message):
     instance_id: _builtins.str
     """Kafka's group.instance.id: a member that rejoins with it before its session expires keeps its partitions."""
     max_deliveries: _builtins.int
-    """After so many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. If a stream ends with
+    """After this many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. If a stream ends with
     several records in flight, their `delivery` rises, but they may still be nacked as often as before. When `delivery`
     reaches this limit, the node sends such a record alone, and it becomes a dead letter if that stream ends, too.
     An outage of your database also uses up attempts: nack with a delay, or set this to 0.

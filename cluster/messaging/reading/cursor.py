@@ -17,7 +17,7 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 VERSION = 1
 CURSOR_BYTES_MAX = 4096
 PARTITIONS_MAX = 200
-"""So many fit into CURSOR_BYTES_MAX."""
+"""This many fit into CURSOR_BYTES_MAX."""
 
 _HEAD, _POSITION, _CRC = struct.Struct(">B?16s"), struct.Struct(">3sqi"), struct.Struct(">I")
 

@@ -33,7 +33,7 @@ PARTIAL_AFTER_MS = 4000
 """Attempts must have failed for this long before a restore point may be partial. A failover is over by then."""
 REPLACE_DAMAGED_MS = 10_000
 LISTED_WITH_POINT_MAX = 10_000
-"""A store with at most so many objects is listed for each restore point, a larger one beside them."""
+"""A store with at most this many objects is listed for each restore point, a larger one beside them."""
 LISTING_INTERVAL_MS = 30 * 60_000
 LISTING_PAUSE_S = 10.0
 _FAILED, _NOT_COLLECTED, _NOT_LISTED = "no restore point", "unused objects not deleted", "store not listed"

@@ -43,8 +43,8 @@ FIRST_WAIT_MS, MAX_WAIT_MS = 10_000, 320_000
 RELAPSE_MS = 600_000
 """A fault that returns within this time after the end of its degradation is a relapse."""
 SUSPECT_WAITS = 6
-"""A slow link carries no records after its leader was replaced. It stays slow for up to so many waiting times while one
-of its ends is late for another leader. Otherwise, an overload of all brokers would rotate the leaders.
+"""A slow link carries no records after its leader was replaced. It stays slow for up to this many waiting times while
+one of its ends is late for another leader. Otherwise, an overload of all brokers would rotate the leaders.
 """
 
 Brokers = Mapping[int, Measurements]

@@ -22,9 +22,9 @@ from ottla.chaos.checkers.ledger import Ledger
 WORK_S = 1.0
 """The backlog is as large as the service's work in this time, so that it outlasts the start of a kill."""
 KILL_S = 0.25
-"""A kill may need so long to take effect."""
+"""A kill may need this long to take effect."""
 ROUND_TRIPS = 10
-"""The work of so many round trips is added, because an input seems to wait while its result is on the way."""
+"""The work of this many round trips is added, because an input seems to wait while its result is on the way."""
 GROWTH_MAX_S = 6.0
 SIZE_MIN, SIZE_MAX = 20, 1280
 RATE_MAX = 1000
@@ -57,7 +57,7 @@ class Backlog:
         return self._waiting.total()
 
     def missing_inputs(self, unanswered: int, *, is_deep: bool = False) -> int:
-        """Return how many inputs to send now, if so many have no acknowledgement yet.
+        """Return how many inputs to send now, if this many have no acknowledgement yet.
 
         A deep backlog keeps even a consumer of large batches busy. But a service that commits all that it has fetched
         may then never get ahead of its commit.

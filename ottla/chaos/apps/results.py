@@ -21,7 +21,7 @@ from ottla.common.wording import counted
 
 QUERY_EVERY_S = 1.0
 WITHOUT_ID_MAX = 40
-"""If the first so many results all lack an id, the scenario is wrong."""
+"""If this many results at the beginning all lack an id, the scenario is wrong."""
 FIRST_IDS = range(10**9, 2 * 10**9)
 """A test's first id is one of these, so that all its ids have ten digits and fit a signed 32-bit integer."""
 _TEST_ID = re.compile(rb"(?<!\d)\d{10}(?!\d)")

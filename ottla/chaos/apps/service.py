@@ -51,7 +51,7 @@ LOOK_EVERY_S = 0.02
 BACKLOG_S = 0.25
 """Half of a burst must be left in each partition after this time, so that the rest outlasts the start of a fault."""
 STREAM_STEP, STREAM_START_S, STREAM_S = 10, 10.0, 1.5
-"""A stream has so many inputs in each step, may need so long until the first are accepted, and then lasts so long."""
+"""A stream has this many inputs in each step, may need this long until the first are accepted, and then lasts this long."""
 MOMENT_WAIT_S: dict[FaultMoment, float] = {"after a commit": 26.0, "before a commit": 8.0, "during work": 8.0}
 """The backlog grows for up to six seconds. The first limit leaves time for two commits after SKIP_COMMITS_S."""
 USUAL_OBSTACLES: dict[FaultMoment, str] = {
@@ -63,7 +63,7 @@ NO_GROUP = "Set `group` in [app]. If the service commits no offsets, give the ru
 NO_COMMIT = "Let the service commit at least every 10 s, and check that `group` in [app] is its group."
 LATE_KILL = "The kills came too late: use an idle host, or let the service take 20 ms for each record during the test."
 DELAY_FACTOR = 1.5
-"""A missing result gets so much more time than the slowest one has needed."""
+"""A missing result gets this much more time than the slowest one has needed."""
 WATCH_EVERY_S = 1.0
 EARLY_ENDS_MAX = 3
 LAST_LINES = 5
@@ -247,7 +247,7 @@ class ServiceUnderTest:
         )
 
     async def _catch_up(self, probes: int) -> bool:
-        """Wait until so many inputs were accepted since the last fault, and each partition has finished one of them.
+        """Wait until this many inputs were accepted since the last fault, and each partition has finished one of them.
 
         Returns False if the inputs, or a partition that is behind, have made no progress for the timeout.
         """

@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from ottla.chaos.history import AppRecordSent, AppResultSeen, ClientsReady, FaultInjected, HistoryEvent
 
 PROBES_MIN = 20
-"""So many requests reach every partition of a small topic, almost certainly."""
+"""This many requests reach every partition of a small topic, almost certainly."""
 
 
 class Ledger:

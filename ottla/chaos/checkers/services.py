@@ -46,7 +46,7 @@ CAUSES_OF_LOST_REQUESTS = (
 )
 PARTICIPLES = {"kill": "killed", "pause": "paused", "restart": "restarted", "isolate": "cut off"}
 OVERTAKING_S = 1.0
-"""A service may finish a later input so long before it would have finished an earlier one."""
+"""A service may finish a later input this long before it would have finished an earlier one."""
 LONGER_PAUSE_UNSEEN_S = 3.0
 """If a command showed results later than this, it had failed or hung."""
 

@@ -29,7 +29,7 @@ WORKLOAD_TOPIC = ""
 SHARE_CHECKS = "redelivery", "overlapping-locks", "wrong-delivery-count", "skipped-record", "stuck-record"
 COMPLETING = "accept", "reject"
 SETTLED_S = 10.0
-"""So long before and after a fault or a change of a partition, locks may be lost with their leader or connection."""
+"""This long before and after a fault or a change of a partition, locks may be lost with their leader or connection."""
 LATE_S = 2.0
 """A node may serve a fetch this long after its client has given up, or after a fault has held it up."""
 LOCK_SHARE = 0.9

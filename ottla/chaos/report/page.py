@@ -33,7 +33,7 @@ from ottla.common.wording import counted
 BAR_WIDTH = 90
 PHASES_WIDTH = 400
 OPEN_FAILOVERS = 10
-"""So many failovers, those with the longest gaps, show their phases without a click."""
+"""This many failovers, those with the longest gaps, show their phases without a click."""
 FIRST_FAULTS = 10
 """The other faults are folded, so that they do not push the timeline away."""
 CLIENT_NAMES = (

@@ -21,7 +21,7 @@ BUCKET_WIDTH = 5
 SERVICE_WAIT_MIN_S = 2.0
 """Shorter waits for a service are normal, because a command shows its results only once a second."""
 PATTERN_WIDTH_MIN = 10
-"""So much of a pattern stays visible beside the text on its bar."""
+"""This much of a pattern stays visible beside the text on its bar."""
 
 
 class TimelineDrawing:

@@ -12,7 +12,7 @@ from ottla.chaos.scenario import ShareWorkload
 
 WEIGHTS: dict[AcknowledgeName, int] = {"accept": 80, "release": 15, "reject": 5}
 POISON_EVERY = 25
-"""One of so many records is released each time, so that it reaches the delivery limit."""
+"""One record in this many is released each time, so that it reaches the delivery limit."""
 KILLED = "the client was killed"
 
 Decisions = Mapping[ShareFetchOp, tuple[AcknowledgeName, ...]]

@@ -14,7 +14,7 @@ from ottla.errors import ErrorCode, OttlaError
 POLL_S = 0.2
 RETENTION_BYTES = 2000
 RETAINED_MIN = RETENTION_BYTES // 100
-"""Retention keeps at least so many records, because a batch with one of them has fewer than 100 bytes."""
+"""Retention keeps at least this many records, because a batch with one of them has fewer than 100 bytes."""
 
 Entry = tuple[bytes | None, bytes | None]
 """The key and the value of a record."""

@@ -12,7 +12,7 @@ from ottla.lab.nodes import Action, FaultTarget
 TargetType = Literal["simulator", "new", "compose", "hooks"]
 """The type "new" is real processes that the test starts; "hooks" is any cluster with a shell command per action."""
 LOG_LINES_MAX, LINE_MAX = 50_000, 500
-"""So many lines of each instance of a service are kept, with so many characters."""
+"""This many lines of each instance of a service are kept, with this many characters."""
 _PROCESS_ACTIONS = frozenset({"kill", "stop", "start", "pause", "resume"})
 ACTIONS: dict[TargetType, frozenset[str]] = {
     "compose": _PROCESS_ACTIONS | {"cut-links"},

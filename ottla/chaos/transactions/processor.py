@@ -18,7 +18,7 @@ from ottla.client.errors import ClientError
 from ottla.common.concurrency import run_to_their_ends
 
 BACK_TO_BACK_SHARE = 0.5
-"""So many transactions begin while the markers of the one before may still be on their way."""
+"""This share of the transactions begins while the markers of the one before may still be on their way."""
 
 
 @dataclass

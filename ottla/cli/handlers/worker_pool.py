@@ -113,7 +113,7 @@ class WorkerProcess:
                 await asyncio.sleep(RESPONSE_S)
         echo(
             f"ottla: process {self.process.pid} has not responded for {BLOCKED_MAX_S:g} s and is killed. If a call "
-            "holds the GIL for so long, run it in another process",
+            "holds the GIL for this long, run it in another process",
             err=True,
         )
         self.process.send_signal(KILL)

@@ -12,7 +12,7 @@ class LoopObserver(Protocol):
     """Handles a blocked event loop."""
 
     def blocked(self, blocked_s: float) -> None:
-        """Record that the loop has not responded for so many seconds. Called in another thread than the loop's."""
+        """Record that the loop has not responded for this many seconds. Called in another thread than the loop's."""
         ...
 
 

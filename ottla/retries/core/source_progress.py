@@ -6,7 +6,7 @@ from ottla.retries.core.finished_offsets import FinishedOffsets, decode, encode
 from ottla.retries.core.retry_summary import RetrySummary
 
 SPANS_MAX = 300
-"""So many ranges of finished records beyond the committed offset fit into a commit's metadata, with room to spare."""
+"""This many ranges of finished records beyond the committed offset fit into a commit's metadata, with room to spare."""
 
 
 class SourceProgress:

@@ -40,7 +40,7 @@ class CallThrottle:
             await asyncio.sleep(pause_s)
 
     def longest_wait(self) -> tuple[float, str]:
-        """Return the seconds until the client is within its quotas, and the quota that takes so long."""
+        """Return the seconds until the client is within its quotas, and the quota that causes this wait."""
         keys = (REQUEST_PERCENTAGE,) if self._key is None else (REQUEST_PERCENTAGE, self._key)
         return max((self._wait_s(key), key) for key in keys)
 
