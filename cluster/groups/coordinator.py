@@ -200,7 +200,7 @@ class Coordinator:
             raise GroupIdNotFoundError(f"there is no group {group_id}")
         offsets = self.offsets.partitions(group_id)
         step = self.groups.kind_of(group_id).delete(group_id)
-        step.records[:0] = [tombstone(group_id, where) for where in offsets]
+        step.records[:0] = [tombstone(group_id, topic_partition) for topic_partition in offsets]
         remove_group = step.on_commit or GroupStep
 
         def deleted() -> GroupStep:

@@ -152,13 +152,13 @@ async def _by_partition(facts: ClusterFacts) -> list[Family]:
             "kafka_topic_partition_current_offset",
             MetricKind.GAUGE,
             "The next offset of a partition.",
-            (Sample(where, offsets.high_watermark) for where, offsets, _ in rows if offsets),
+            (Sample(label_set, offsets.high_watermark) for label_set, offsets, _ in rows if offsets),
         ),
         Family(
             "kafka_topic_partition_oldest_offset",
             MetricKind.GAUGE,
             "The first available offset of a partition.",
-            (Sample(where, offsets.log_start) for where, offsets, _ in rows if offsets),
+            (Sample(label_set, offsets.log_start) for label_set, offsets, _ in rows if offsets),
         ),
         *(
             Family(f"kafka_topic_partition_{name}", MetricKind.GAUGE, meaning, _samples(rows, value))
@@ -202,8 +202,8 @@ async def _by_topic(facts: ClusterFacts) -> list[Family]:
 
 
 def _samples(rows: Sequence[_Row], value: Callable[[PartitionRegistration], int]) -> Iterator[Sample]:
-    for where, _, partition in rows:
-        yield Sample(where, value(partition))
+    for label_set, _, partition in rows:
+        yield Sample(label_set, value(partition))
 
 
 def _leader(partition: PartitionRegistration) -> int:

@@ -300,7 +300,7 @@ def _topics(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
             f"kafka_server_brokertopicmetrics_{name}{spelling.meter}",
             spelling.meter_kind,
             f"{meaning} Without a topic label: the total.",
-            [Sample(where, getattr(counters, field)) for where, counters in counted],
+            [Sample(label_set, getattr(counters, field)) for label_set, counters in counted],
         )
 
 
@@ -339,9 +339,9 @@ async def _replicas(replicas: Sequence[ReplicaFacts]) -> list[Family]:
 def _values(
     rows: Sequence[tuple[str, ReplicaFacts]], value: Callable[[ReplicaFacts], int], *, led_only: bool
 ) -> Iterator[Sample]:
-    for where, replica in rows:
+    for label_set, replica in rows:
         if replica.leads or not led_only:
-            yield Sample(where, value(replica))
+            yield Sample(label_set, value(replica))
 
 
 def _last_stable_offset_lag(replica: ReplicaFacts) -> int:

@@ -65,8 +65,8 @@ def _traffic(node: NodeSnapshot) -> Iterator[Family]:
         MetricKind.COUNTER,
         "Bytes of record batches written and read by clients.",
         [
-            Sample(f'{{{where},redpanda_request="{request}"}}', count)
-            for where, counters in topics
+            Sample(f'{{{label_set},redpanda_request="{request}"}}', count)
+            for label_set, counters in topics
             for request, count in (("produce", counters.bytes_in), ("consume", counters.bytes_out))
         ],
     )
@@ -74,13 +74,13 @@ def _traffic(node: NodeSnapshot) -> Iterator[Family]:
         "redpanda_kafka_records_produced_total",
         MetricKind.COUNTER,
         "Records written by clients.",
-        [Sample(f"{{{where}}}", counters.records_in) for where, counters in topics],
+        [Sample(f"{{{label_set}}}", counters.records_in) for label_set, counters in topics],
     )
     yield Family(
         "redpanda_kafka_records_fetched_total",
         MetricKind.COUNTER,
         "Records read by clients.",
-        [Sample(f"{{{where}}}", counters.records_out) for where, counters in topics],
+        [Sample(f"{{{label_set}}}", counters.records_out) for label_set, counters in topics],
     )
     yield histogram(
         "redpanda_kafka_request_latency_seconds",
@@ -103,8 +103,8 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         async for group, position in in_slices(places)
     ]
     sizes = [(labels(redpanda_group=group.group_id), group) for group in groups]
-    lags = [(where, [lag.lag for lag in group.lags] + [-1] * len(group.uncommitted)) for where, group in sizes]
-    known = [(where, total, max(parts)) for where, parts in lags if (total := total_lag(parts)) is not None]
+    lags = [(label_set, [lag.lag for lag in group.lags] + [-1] * len(group.uncommitted)) for label_set, group in sizes]
+    known = [(label_set, total, max(parts)) for label_set, parts in lags if (total := total_lag(parts)) is not None]
     prefix = "redpanda_kafka_consumer_group"
     return [
         Family(f"{prefix}_committed_offset", MetricKind.GAUGE, "The committed offset of a group.", offsets),
@@ -112,25 +112,25 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
             f"{prefix}_consumers",
             MetricKind.GAUGE,
             "Members of a group.",
-            [Sample(where, group.members) for where, group in sizes],
+            [Sample(label_set, group.members) for label_set, group in sizes],
         ),
         Family(
             f"{prefix}_topics",
             MetricKind.GAUGE,
             "Topics for which a group has committed offsets.",
-            [Sample(where, len({lag.topic for lag in group.lags})) for where, group in sizes],
+            [Sample(label_set, len({lag.topic for lag in group.lags})) for label_set, group in sizes],
         ),
         Family(
             f"{prefix}_lag_sum",
             MetricKind.ANY,
             "Records that a group has not read yet.",
-            [Sample(where, total) for where, total, _ in known],
+            [Sample(label_set, total) for label_set, total, _ in known],
         ),
         Family(
             f"{prefix}_lag_max",
             MetricKind.GAUGE,
             "The largest lag of a group in a single partition.",
-            [Sample(where, largest) for where, _, largest in known],
+            [Sample(label_set, largest) for label_set, _, largest in known],
         ),
     ]
 
@@ -145,16 +145,16 @@ async def _partitions(node: NodeSnapshot, cluster: ClusterFacts) -> list[Family]
         if replica.leads
     ]
     epochs = (
-        Sample(where, partition.leader_epoch)
-        for where, replica in rows
+        Sample(label_set, partition.leader_epoch)
+        for label_set, replica in rows
         if (partition := cluster.image.partition(replica.topic, replica.partition)) is not None
     )
     ends = (
-        Sample(where, offsets.high_watermark)
-        for where, replica in rows
+        Sample(label_set, offsets.high_watermark)
+        for label_set, replica in rows
         if (offsets := cluster.offsets.get((replica.topic, replica.partition))) is not None
     )
-    behind = (Sample(where, replica.replicas - replica.in_sync) for where, replica in rows)
+    behind = (Sample(label_set, replica.replicas - replica.in_sync) for label_set, replica in rows)
     return [
         Family("redpanda_kafka_max_offset", MetricKind.GAUGE, "The next offset of a partition.", ends),
         Family("redpanda_kafka_under_replicated_replicas", MetricKind.GAUGE, "Replicas that are not in sync.", behind),

@@ -20,10 +20,10 @@ class SdkPartitionOwner:
     """
 
     def __init__(
-        self, group: str, where: TopicPartition, route: Route, member: ConsumerPort, cluster: ClusterPort
+        self, group: str, topic_partition: TopicPartition, route: Route, member: ConsumerPort, cluster: ClusterPort
     ) -> None:
         self._group = group
-        self._where = where
+        self._topic_partition = topic_partition
         self._route = route
         self._member = member
         self._cluster = cluster
@@ -39,23 +39,25 @@ class SdkPartitionOwner:
 
     async def start_position(self) -> tuple[tuple[int, str], bool]:
         """Return the committed offset with its metadata and True, or the start position for a new group and False."""
-        committed = (await self._member.committed([self._where]))[self._where]
-        if committed is None or committed.offset > await self._cluster.logs.end(*self._where):
+        committed = (await self._member.committed([self._topic_partition]))[self._topic_partition]
+        if committed is None or committed.offset > await self._cluster.logs.end(*self._topic_partition):
             # The group is new, or the topic was recreated.
-            return (await self._cluster.start_position(self._where), ""), False
+            return (await self._cluster.start_position(self._topic_partition), ""), False
         return (committed.offset, committed.metadata), True
 
     async def topic_id(self) -> str:
         """Return the topic's current id."""
-        return await self._cluster.topic_id(self._where.topic)
+        return await self._cluster.topic_id(self._topic_partition.topic)
 
     async def create_retry_log(self) -> None:
         """Create the topic's retry log unless it exists."""
-        await self._cluster.make_topic(topic_names.retry_log(self._group, self._where.topic), self._where.topic)
+        await self._cluster.make_topic(
+            topic_names.retry_log(self._group, self._topic_partition.topic), self._topic_partition.topic
+        )
 
     async def commit(self, position: tuple[int, str]) -> None:
         """Commit an offset with its metadata."""
-        await self._member.commit({self._where: OffsetAndMetadata(*position)})
+        await self._member.commit({self._topic_partition: OffsetAndMetadata(*position)})
 
     def open(self, dispatcher: Dispatcher, offset: int) -> Executor:
         """Start fetching at this offset, and return the executor that calls the handlers."""
@@ -70,10 +72,10 @@ class SdkPartitionOwner:
         else:
             executor = RecordExecutor(dispatcher, self._route, self._route.settings.concurrency, self._route.limiter)
         LEASE.reset(token)
-        self._member.seek(self._where, offset)
-        self._member.resume(self._where)
+        self._member.seek(self._topic_partition, offset)
+        self._member.resume(self._topic_partition)
         return executor
 
     def close(self) -> None:
         """Pause the partition."""
-        self._member.pause(self._where)
+        self._member.pause(self._topic_partition)

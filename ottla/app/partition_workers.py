@@ -143,17 +143,19 @@ class PartitionWorkers:
             log.info("%s reads %s", self._group, ", ".join(f"{t}-{p}" for t, p in partitions))
         # A topic may have more partitions than before.
         self._retry_logs.difference_update(partition.topic for partition in partitions)
-        for where in partitions:
+        for topic_partition in partitions:
             # Fetch no records until the retry log has been read.
-            self._member.pause(where)
+            self._member.pause(topic_partition)
             lease = PartitionLease(self._group)
-            subscriptions = subscriptions_of(where.topic, self._subscriptions)
+            subscriptions = subscriptions_of(topic_partition.topic, self._subscriptions)
             state = self._state(subscriptions)
-            worker = self._worker(where, subscriptions, lease, state)
+            worker = self._worker(topic_partition, subscriptions, lease, state)
             # No task group: a worker outlives this callback. `_ended` reports its error, and `_close` awaits it.
             task = asyncio.get_running_loop().create_task(self._run(worker))
             task.add_done_callback(self._ended)
-            self.owned[where] = OwnedPartition(worker, lease, state.counts, task, subscriptions[0].settings.step)
+            self.owned[topic_partition] = OwnedPartition(
+                worker, lease, state.counts, task, subscriptions[0].settings.step
+            )
         self.ready.set()
 
     def _state(self, subscriptions: Sequence[HandlerSubscription]) -> HandlerState:
@@ -173,13 +175,13 @@ class PartitionWorkers:
 
     def _worker(
         self,
-        where: TopicPartition,
+        topic_partition: TopicPartition,
         subscriptions: Sequence[HandlerSubscription],
         lease: PartitionLease,
         state: HandlerState,
     ) -> PartitionWorker:
         route = Route(
-            topic=where.topic,
+            topic=topic_partition.topic,
             subscriptions=subscriptions,
             middleware=self._middleware,
             publisher=self._publisher,
@@ -193,9 +195,9 @@ class PartitionWorkers:
             self.dead_letters if step is None else NextTopic(self._cluster.logs, self._group, step, self._cluster.clock)
         )
         return PartitionWorker(
-            SourcePartition(self._group, *where),
+            SourcePartition(self._group, *topic_partition),
             route.settings.dispatch_settings._replace(health=state.health, process=self._process),
-            SdkPartitionOwner(self._group, where, route, self._member, self._cluster),
+            SdkPartitionOwner(self._group, topic_partition, route, self._member, self._cluster),
             self._cluster.logs,
             dead_letters,
             self._cluster.clock,
@@ -220,13 +222,13 @@ class PartitionWorkers:
         if error is not None and not self.failed.done():
             self.failed.set_exception(error)
 
-    async def drain(self, where: TopicPartition) -> None:
+    async def drain(self, topic_partition: TopicPartition) -> None:
         """Let the handlers of a partition finish, and commit. Other workers get it afterwards."""
-        owned = self.owned.pop(where, None)
+        owned = self.owned.pop(topic_partition, None)
         if owned is None:
             return
-        self.paused.discard(where)
-        self._draining[where] = owned
+        self.paused.discard(topic_partition)
+        self._draining[topic_partition] = owned
         returning = asyncio.get_running_loop().call_later(ACKNOWLEDGE_S, owned.lease.return_unacknowledged)
         try:
             await owned.worker.leave()
@@ -240,28 +242,30 @@ class PartitionWorkers:
                     # A thread may still work on the record, so nobody else may get it before this process has ended.
                     await asyncio.get_running_loop().create_future()
         finally:
-            await self._close(where, owned)
+            await self._close(topic_partition, owned)
 
     async def on_revoked(self, partitions: Sequence[TopicPartition]) -> None:
         """Drain several partitions."""
-        await asyncio.gather(*(self.drain(where) for where in partitions))
+        await asyncio.gather(*(self.drain(topic_partition) for topic_partition in partitions))
 
     async def on_lost(self, partitions: Sequence[TopicPartition]) -> None:
         """Cancel the handlers of partitions that other workers may have already."""
-        lost = [(where, owned) for where, owned in self.all.items() if where in partitions]
+        lost = [
+            (topic_partition, owned) for topic_partition, owned in self.all.items() if topic_partition in partitions
+        ]
         self.paused.difference_update(partitions)
         for _, owned in lost:
             self._end_lease(owned.lease, "the worker has lost the partition")
         await asyncio.gather(*(owned.worker.leave(0) for _, owned in lost))
-        for where, owned in lost:
-            await self._close(where, owned)
+        for topic_partition, owned in lost:
+            await self._close(topic_partition, owned)
 
-    async def _close(self, where: TopicPartition, owned: OwnedPartition) -> None:
+    async def _close(self, topic_partition: TopicPartition, owned: OwnedPartition) -> None:
         owned.task.cancel()
         await wait_for_futures([owned.task])
         for partitions in (self.owned, self._draining):
-            if partitions.get(where) is owned:
-                del partitions[where]
+            if partitions.get(topic_partition) is owned:
+                del partitions[topic_partition]
 
     @property
     def busy(self) -> int:
@@ -287,30 +291,32 @@ class PartitionWorkers:
 
     def are_full(self) -> bool:
         """Return whether all partitions are full. If only some are, pause them so that they do not block the others."""
-        ready = {where: owned.worker for where, owned in self.owned.items() if owned.worker.is_ready}
+        ready = {
+            topic_partition: owned.worker for topic_partition, owned in self.owned.items() if owned.worker.is_ready
+        }
         self._memory.update(self, sum(worker.held_bytes for worker in ready.values()), len(ready))
         for worker in ready.values():
             worker.limit_memory(has_memory=self._memory.admits(worker.held_bytes))
-        rooms = {where: worker.room for where, worker in ready.items()}
-        for where, worker in ready.items():
-            if not rooms[where] and worker.dispatcher is not None:
-                self.owned[where].counts.hot_keys += worker.dispatcher.report_hot_key()
+        rooms = {topic_partition: worker.room for topic_partition, worker in ready.items()}
+        for topic_partition, worker in ready.items():
+            if not rooms[topic_partition] and worker.dispatcher is not None:
+                self.owned[topic_partition].counts.hot_keys += worker.dispatcher.report_hot_key()
         if rooms and not any(rooms.values()) and not self.paused:
             return True
-        for where, room in rooms.items():
-            if not room and where not in self.paused:
-                self.paused.add(where)
-                self._member.pause(where)
-            elif where in self.paused and room > MAX_RECORDS_PER_STEP // 2:
-                self.paused.discard(where)
-                self._member.resume(where)
+        for topic_partition, room in rooms.items():
+            if not room and topic_partition not in self.paused:
+                self.paused.add(topic_partition)
+                self._member.pause(topic_partition)
+            elif topic_partition in self.paused and room > MAX_RECORDS_PER_STEP // 2:
+                self.paused.discard(topic_partition)
+                self._member.resume(topic_partition)
         return False
 
-    def is_full(self, where: TopicPartition) -> bool:
+    def is_full(self, topic_partition: TopicPartition) -> bool:
         """Return whether a partition gets no more records until some of its records have finished."""
         are_all_full = self.are_full()
-        owned = self.owned.get(where)
-        return owned is not None and owned.worker.is_ready and (are_all_full or where in self.paused)
+        owned = self.owned.get(topic_partition)
+        return owned is not None and owned.worker.is_ready and (are_all_full or topic_partition in self.paused)
 
     def running(self) -> list[tuple[str, Message]]:
         """Return the records that are being handled, with the name of the handler."""
@@ -330,23 +336,27 @@ class PartitionWorkers:
 
     def feed(self, polled: Sequence[tuple[TopicPartition, Sequence[Record]]]) -> None:
         """Give the records of a poll, and the positions after it, to the workers of their partitions."""
-        for where, records in polled:
-            owned = self.owned.get(where)
+        for topic_partition, records in polled:
+            owned = self.owned.get(topic_partition)
             if owned is not None:
                 own = records if owned.step is None else owned.step.own_records(records, self._group)
                 owned.counts.filtered += len(records) - len(own)
                 owned.worker.feed(own)
-        for where, owned in self.owned.items():
-            if owned.worker.dispatcher is not None and (position := self._member.position(where)) is not None:
+        for topic_partition, owned in self.owned.items():
+            if owned.worker.dispatcher is not None and (position := self._member.position(topic_partition)) is not None:
                 owned.worker.dispatcher.skip_to(position)
 
     def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Return the positions that have changed since they were committed."""
-        positions = {where: owned.worker.position() for where, owned in self.all.items()}
-        return {where: OffsetAndMetadata(*position) for where, position in positions.items() if position is not None}
+        positions = {topic_partition: owned.worker.position() for topic_partition, owned in self.all.items()}
+        return {
+            topic_partition: OffsetAndMetadata(*position)
+            for topic_partition, position in positions.items()
+            if position is not None
+        }
 
     def committed(self, positions: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
         """Record that the group has committed positions."""
-        for where, owned in self.all.items():
-            if where in positions:
-                owned.worker.on_commit((positions[where].offset, positions[where].metadata))
+        for topic_partition, owned in self.all.items():
+            if topic_partition in positions:
+                owned.worker.on_commit((positions[topic_partition].offset, positions[topic_partition].metadata))

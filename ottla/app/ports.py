@@ -144,6 +144,6 @@ class ClusterPort(Protocol):
         """Return the offsets after the last records."""
         ...
 
-    async def start_position(self, where: TopicPartition) -> int:
+    async def start_position(self, topic_partition: TopicPartition) -> int:
         """Return the start position for a group without a committed offset."""
         ...

@@ -176,7 +176,7 @@ class SdkCluster:
         """Return the high watermarks."""
         return await self.logs.ends(partitions)
 
-    async def start_position(self, where: TopicPartition) -> int:
+    async def start_position(self, topic_partition: TopicPartition) -> int:
         """Return the first or last offset, according to the reset policy."""
         find = self.logs.start if self._reset == "earliest" else self.logs.stable_end
-        return await find(*where)
+        return await find(*topic_partition)

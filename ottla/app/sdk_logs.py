@@ -42,9 +42,9 @@ class _SentOffset:
 class SdkLogReader:
     """Follows one partition."""
 
-    def __init__(self, logs: "SdkLogs", where: TopicPartition, start: Start) -> None:
+    def __init__(self, logs: "SdkLogs", topic_partition: TopicPartition, start: Start) -> None:
         self._logs = logs
-        self.where = where
+        self.topic_partition = topic_partition
         self.next: Start = start
         """Where to continue."""
         self._records: deque[Record] = deque()
@@ -168,29 +168,33 @@ class SdkLogs:
 
     async def stable_end(self, topic: str, partition: int) -> int:
         """Return the last stable offset."""
-        where = TopicPartition(topic, partition)
-        return (await find_offsets(self._view, {where: OffsetSpec.LATEST}, "read_committed"))[where].offset
+        topic_partition = TopicPartition(topic, partition)
+        return (await find_offsets(self._view, {topic_partition: OffsetSpec.LATEST}, "read_committed"))[
+            topic_partition
+        ].offset
 
     async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
         """Return the offsets after the last records of several partitions."""
         offsets = await find_offsets(self._view, dict.fromkeys(partitions, OffsetSpec.LATEST))
-        return {where: offsets[where].offset for where in partitions}
+        return {topic_partition: offsets[topic_partition].offset for topic_partition in partitions}
 
     async def _offset(self, topic: str, partition: int, spec: OffsetSpec) -> int:
-        where = TopicPartition(topic, partition)
-        return (await find_offsets(self._view, {where: spec}))[where].offset
+        topic_partition = TopicPartition(topic, partition)
+        return (await find_offsets(self._view, {topic_partition: spec}))[topic_partition].offset
 
     def follow(self, topic: str, partition: int, start: int | None = None) -> SdkLogReader:
         """Return a reader for new records, from an offset on."""
-        where = TopicPartition(topic, partition)
-        reader = self._readers[where] = SdkLogReader(self, where, "earliest" if start is None else start)
+        topic_partition = TopicPartition(topic, partition)
+        reader = self._readers[topic_partition] = SdkLogReader(
+            self, topic_partition, "earliest" if start is None else start
+        )
         self._assign(reader.next)
         return reader
 
     def forget(self, reader: SdkLogReader) -> None:
         """Remove a closed reader."""
-        if self._readers.get(reader.where) is reader:
-            del self._readers[reader.where]
+        if self._readers.get(reader.topic_partition) is reader:
+            del self._readers[reader.topic_partition]
             self._assign()
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:

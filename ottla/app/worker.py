@@ -119,10 +119,10 @@ class GroupWorker:
     def lags(self) -> list[PartitionLag]:
         """The lag of each partition, as of the last LAG_S seconds. Other threads may call it."""
         lags, ends = [], self._ends
-        for where, owned in self.partitions.all.items():
+        for topic_partition, owned in self.partitions.all.items():
             state = owned.worker.state
-            if state is not None and where in ends:
-                lags.append(PartitionLag(self._group, *where, max(0, ends[where] - state.offset)))
+            if state is not None and topic_partition in ends:
+                lags.append(PartitionLag(self._group, *topic_partition, max(0, ends[topic_partition] - state.offset)))
         return lags
 
     async def _work(self) -> None:

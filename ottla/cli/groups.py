@@ -217,7 +217,10 @@ def delete_offsets(
             if not partitions:
                 raise ClientError(f"group {group} has no committed offsets in these partitions")
             outcome = await admin.delete_group_offsets(group, partitions)
-            return [(f"{where.topic}-{where.partition}", str(refusal or "")) for where, refusal in outcome.items()]
+            return [
+                (f"{topic_partition.topic}-{topic_partition.partition}", str(refusal or ""))
+                for topic_partition, refusal in outcome.items()
+            ]
 
     common.report_each(common.ask(work()), "deleted", json=json)
 

@@ -61,8 +61,8 @@ def _offsets(facts: GroupFacts, *, verbose: bool) -> None:
         [
             (
                 facts.group_id,
-                partition.where.topic,
-                partition.where.partition,
+                partition.topic_partition.topic,
+                partition.topic_partition.partition,
                 _known(partition.committed),
                 _known(partition.end),
                 partition.lag,
@@ -86,12 +86,12 @@ def _start_offsets(facts: GroupFacts, *, verbose: bool) -> None:
             (
                 facts.group_id,
                 facts.kind,
-                *partition.where,
+                *partition.topic_partition,
                 _known(partition.committed),
                 _known(partition.end),
                 partition.lag,
                 *((_known(partition.start), _known(partition.leader)) if verbose else ()),
-                member_counts[partition.where],
+                member_counts[partition.topic_partition],
             )
             for partition in facts.partitions
         ],
@@ -128,8 +128,8 @@ def _assignments(member: MemberFacts, facts: GroupFacts, *, verbose: bool) -> tu
 
 def _assignment(partitions: Sequence[TopicPartition]) -> str:
     topics: dict[str, list[str]] = {}
-    for where in partitions:
-        topics.setdefault(where.topic, []).append(str(where.partition))
+    for topic_partition in partitions:
+        topics.setdefault(topic_partition.topic, []).append(str(topic_partition.partition))
     return ", ".join(f"{topic}({','.join(numbers)})" for topic, numbers in topics.items()) or "-"
 
 
@@ -191,8 +191,8 @@ def _names(partitions: Sequence[TopicPartition]) -> list[str]:
 
 def _partition(partition: PartitionFacts) -> dict[str, Any]:
     return {
-        "topic": partition.where.topic,
-        "partition": partition.where.partition,
+        "topic": partition.topic_partition.topic,
+        "partition": partition.topic_partition.partition,
         "committed": _known(partition.committed),
         "commit_timestamp_ms": _known(partition.committed_ms),
         "start": _known(partition.start),

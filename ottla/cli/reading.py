@@ -88,13 +88,15 @@ async def read(
     async with Consumer(
         bootstrap, isolation_level=isolation_level, max_block_s=5.0, resolve_claim_checks=has_claim_check_url()
     ) as consumer:
-        where = await _chosen(consumer, topic, partitions)
+        topic_partitions = await _chosen(consumer, topic, partitions)
         ends = {
             partition: listed.offset
-            for partition, listed in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.LATEST))).items()
+            for partition, listed in (
+                await consumer.offsets(dict.fromkeys(topic_partitions, OffsetSpec.LATEST))
+            ).items()
         }
-        begins = await _start_offsets(consumer, where, start, ends)
-        consumer.assign(where)
+        begins = await _start_offsets(consumer, topic_partitions, start, ends)
+        consumer.assign(topic_partitions)
         for partition, offset in begins.items():
             consumer.seek(partition, offset)
         left = max_messages
@@ -120,31 +122,31 @@ async def _chosen(consumer: Consumer, topic: str, partitions: Sequence[int] | No
 
 
 async def _start_offsets(
-    consumer: Consumer, where: Sequence[TopicPartition], start: Start, ends: Mapping[TopicPartition, int]
+    consumer: Consumer, topic_partitions: Sequence[TopicPartition], start: Start, ends: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, int]:
     if start == "latest":
         return dict(ends)
     earliest = {
         partition: listed.offset
-        for partition, listed in (await consumer.offsets(dict.fromkeys(where, OffsetSpec.EARLIEST))).items()
+        for partition, listed in (await consumer.offsets(dict.fromkeys(topic_partitions, OffsetSpec.EARLIEST))).items()
     }
     if start == "earliest":
         return earliest
     if isinstance(start, tuple):
-        at_time = await consumer.offsets({partition: int(start[1]) for partition in where})
+        at_time = await consumer.offsets({partition: int(start[1]) for partition in topic_partitions})
         return {
             partition: at_time[partition].offset if at_time[partition].offset >= 0 else ends[partition]
-            for partition in where
+            for partition in topic_partitions
         }
     if start < 0:
-        return {partition: max(earliest[partition], ends[partition] + start) for partition in where}
-    for partition in where:
+        return {partition: max(earliest[partition], ends[partition] + start) for partition in topic_partitions}
+    for partition in topic_partitions:
         if not earliest[partition] <= start <= ends[partition]:
             raise ClientError(
                 f"offset {start} of {partition.topic}-{partition.partition} is out of range: "
                 f"the earliest offset is {earliest[partition]} and the latest is {ends[partition]}"
             )
-    return {partition: int(start) for partition in where}
+    return {partition: int(start) for partition in topic_partitions}
 
 
 def _at_end(consumer: Consumer, begins: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]) -> bool:

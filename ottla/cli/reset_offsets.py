@@ -108,7 +108,7 @@ async def _has_handlers(bootstrap: str, planned: list[Any]) -> bool:
 
     async with Admin(bootstrap) as admin:
         topics = {topic.name for topic in await admin.topics()}
-    return any(retry_log(move.group_id, move.where.topic) in topics for move in planned)
+    return any(retry_log(move.group_id, move.topic_partition.topic) in topics for move in planned)
 
 
 class RequestedReset(NamedTuple):
@@ -190,7 +190,7 @@ async def moves(bootstrap: str, request: RequestedReset) -> list[Any]:
             planned += await plan_reset(admin, name, target)
         if request.execute:
             for name in chosen:
-                after = {move.where: move.after for move in planned if move.group_id == name}
+                after = {move.topic_partition: move.after for move in planned if move.group_id == name}
                 if after:
                     await admin.alter_group_offsets(name, after)
         return planned
@@ -202,8 +202,8 @@ def _show(planned: list[Any], csv: str, export: bool, json: bool) -> None:
             [
                 {
                     "group": move.group_id,
-                    "topic": move.where.topic,
-                    "partition": move.where.partition,
+                    "topic": move.topic_partition.topic,
+                    "partition": move.topic_partition.partition,
                     "before": move.before if move.before >= 0 else None,
                     "after": move.after,
                     "note": move.note,
@@ -216,8 +216,11 @@ def _show(planned: list[Any], csv: str, export: bool, json: bool) -> None:
     else:
         common.print_table(
             ["GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET"],
-            [(move.group_id, *move.where, move.before if move.before >= 0 else None, move.after) for move in planned],
+            [
+                (move.group_id, *move.topic_partition, move.before if move.before >= 0 else None, move.after)
+                for move in planned
+            ],
         )
         for move in planned:
             if move.note:
-                echo(f"{move.where.topic}-{move.where.partition}: {move.note}", err=True)
+                echo(f"{move.topic_partition.topic}-{move.topic_partition.partition}: {move.note}", err=True)

@@ -55,12 +55,20 @@ def describe(
     """
     transaction = _ask(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
     if json:
-        partitions = [{"topic": where.topic, "partition": where.partition} for where in transaction.partitions]
+        partitions = [
+            {"topic": topic_partition.topic, "partition": topic_partition.partition}
+            for topic_partition in transaction.partitions
+        ]
         common.print_json({**_facts(transaction), "partitions": partitions})
         return
     _print_table([transaction])
     if transaction.partitions:
-        echo("partitions: " + ", ".join(f"{where.topic}-{where.partition}" for where in transaction.partitions))
+        echo(
+            "partitions: "
+            + ", ".join(
+                f"{topic_partition.topic}-{topic_partition.partition}" for topic_partition in transaction.partitions
+            )
+        )
 
 
 @app.command()

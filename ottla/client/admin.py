@@ -446,8 +446,10 @@ class Admin:
             BrokerError: With UNKNOWN_MEMBER_ID or NON_EMPTY_GROUP, the group has members.
         """
         to_commit = {
-            TopicPartition(*where): offset if isinstance(offset, OffsetAndMetadata) else OffsetAndMetadata(offset)
-            for where, offset in offsets.items()
+            TopicPartition(*topic_partition): offset
+            if isinstance(offset, OffsetAndMetadata)
+            else OffsetAndMetadata(offset)
+            for topic_partition, offset in offsets.items()
         }
         await GroupOffsets(self._link(group_id), group_id, allow_share_group=True).commit(
             to_commit, CommitAs(), MAX_WAIT_S

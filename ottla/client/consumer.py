@@ -343,7 +343,7 @@ class Consumer:
     @property
     def paused(self) -> list[TopicPartition]:
         """Return the paused partitions."""
-        return [where for where, position in self._reader.positions.items() if position.paused]
+        return [topic_partition for topic_partition, position in self._reader.positions.items() if position.paused]
 
     @property
     def assignment(self) -> list[TopicPartition]:
@@ -379,10 +379,10 @@ class Consumer:
         Raises:
             BrokerError: A leader refuses the request.
         """
-        if any(self._view.leader(*where).node_id < 0 for where in queries):
+        if any(self._view.leader(*topic_partition).node_id < 0 for topic_partition in queries):
             await self._view.refresh(sorted({topic for topic, _ in queries}))
         offsets = await find_offsets(self._view, queries, self._reader.isolation_level)
-        return {TopicPartition(*where): offset for where, offset in offsets.items()}
+        return {TopicPartition(*topic_partition): offset for topic_partition, offset in offsets.items()}
 
     async def commit(self, offsets: Positions | None = None) -> None:
         """Commit offsets for the group. They are durable when this returns.
@@ -401,8 +401,10 @@ class Consumer:
             return
         await group.commit(
             {
-                TopicPartition(*where): offset if isinstance(offset, OffsetAndMetadata) else OffsetAndMetadata(offset)
-                for where, offset in offsets.items()
+                TopicPartition(*topic_partition): offset
+                if isinstance(offset, OffsetAndMetadata)
+                else OffsetAndMetadata(offset)
+                for topic_partition, offset in offsets.items()
             }
         )
 

@@ -115,11 +115,11 @@ def _open_transactions(group: GroupFacts) -> Iterable[str]:
     waiting: dict[object, tuple[TransactionFacts, list[PartitionFacts]]] = {}
     for position in group.partitions:
         if (transaction := position.waits_for) is not None:
-            key = transaction.transactional_id or transaction, transaction.topic == position.where.topic
+            key = transaction.transactional_id or transaction, transaction.topic == position.topic_partition.topic
             waiting.setdefault(key, (transaction, []))[1].append(position)
     oldest_first = sorted(waiting.values(), key=lambda pair: -pair[0].age_ms)
     for transaction, positions in oldest_first[:NAMES_SHOWN]:
-        is_pending = transaction.topic != positions[0].where.topic
+        is_pending = transaction.topic != positions[0].topic_partition.topic
         effect = "the group's next offsets are part of" if is_pending else "read_committed consumers wait for"
         yield f"{_named(positions)}: {effect} {_transaction_text(transaction)}"
     if others := [position for _, positions in oldest_first[NAMES_SHOWN:] for position in positions]:
@@ -167,7 +167,7 @@ def _retrying(group: GroupFacts) -> Iterable[str]:
 
 
 def _gone_topics(group: GroupFacts) -> Iterable[str]:
-    topics = sorted({partition.where.topic for partition in group.partitions if not partition.exists})
+    topics = sorted({partition.topic_partition.topic for partition in group.partitions if not partition.exists})
     if topics:
         yield (
             f"{_listed(topics)} {_is_or_are(topics)} deleted, but offsets remain: "
@@ -190,7 +190,7 @@ def _leaderless(group: GroupFacts) -> Iterable[str]:
 
 def _beyond_end(group: GroupFacts) -> Iterable[str]:
     beyond = [partition for partition in group.partitions if 0 <= partition.end < partition.committed]
-    topics = sorted({partition.where.topic for partition in beyond})
+    topics = sorted({partition.topic_partition.topic for partition in beyond})
     if beyond:
         yield (
             f"{_named(beyond)}: the committed offset {beyond[0].committed} is beyond the end {beyond[0].end}. The "
@@ -228,7 +228,9 @@ def _share_partitions(group: GroupFacts) -> Iterable[str]:
     if unknown := [partition for partition in group.partitions if partition.committed < 0 <= partition.leader]:
         yield f"The start offset of {_named(unknown)} is unavailable: see `ottla cluster check`."
     member_counts = group.member_counts
-    unread = [partition for partition in group.partitions if partition.lag and not member_counts[partition.where]]
+    unread = [
+        partition for partition in group.partitions if partition.lag and not member_counts[partition.topic_partition]
+    ]
     if unread and group.members:
         yield f"No member reads {_named(unread)}, where the lag is {sum(partition.lag or 0 for partition in unread)}."
 
@@ -263,28 +265,30 @@ def progress_findings(group: GroupFacts, earlier: GroupFacts | None) -> Iterable
         if partition.member is not None and partition.lag and partition.waits_for is None
     ]
     if earlier is not None and group.now_ms > earlier.now_ms:
-        before = {partition.where: partition.committed for partition in earlier.partitions}
-        stuck = [partition for partition in stuck if before.get(partition.where) == partition.committed]
+        before = {partition.topic_partition: partition.committed for partition in earlier.partitions}
+        stuck = [partition for partition in stuck if before.get(partition.topic_partition) == partition.committed]
     old = [partition for partition in stuck if 0 <= partition.committed_ms <= group.now_ms - OLD_COMMIT_MS]
     if earlier is not None and group.now_ms > earlier.now_ms:
         yield from _rates(group, earlier, is_explained=bool(old))
     if old:
         worst = min(old, key=lambda partition: partition.committed_ms)
-        where = f" of {_name(worst.where)}" if len(old) > 1 else ""
+        label = f" of {_name(worst.topic_partition)}" if len(old) > 1 else ""
         yield (
             f"{_named(old)}: the last commit is {_span(group.now_ms - worst.committed_ms)} old although records are "
-            f"waiting: {_member_text(worst)} is stuck at offset {worst.committed}{where}, paused, or slow."
+            f"waiting: {_member_text(worst)} is stuck at offset {worst.committed}{label}, paused, or slow."
         )
 
 
 def _rates(group: GroupFacts, earlier: GroupFacts, *, is_explained: bool) -> Iterable[str]:
     """is_explained: another sentence already explains why nothing is committed."""
     seconds = (group.now_ms - earlier.now_ms) / 1000
-    before = {partition.where: partition for partition in earlier.partitions}
+    before = {partition.topic_partition: partition for partition in earlier.partitions}
     pairs = [
-        (before[partition.where], partition)
+        (before[partition.topic_partition], partition)
         for partition in group.partitions
-        if partition.where in before and partition.lag is not None and before[partition.where].lag is not None
+        if partition.topic_partition in before
+        and partition.lag is not None
+        and before[partition.topic_partition].lag is not None
     ]
     read = sum(max(new.committed + new.complete_count - old.committed - old.complete_count, 0) for old, new in pairs)
     arrived = sum(max(new.end - old.end, 0) for old, new in pairs)
@@ -375,11 +379,11 @@ def _member_text(partition: PartitionFacts) -> str:
 
 
 def _named(partitions: Sequence[PartitionFacts]) -> str:
-    return _listed([_name(partition.where) for partition in partitions])
+    return _listed([_name(partition.topic_partition) for partition in partitions])
 
 
-def _name(where: TopicPartition) -> str:
-    return f"{where.topic}-{where.partition}"
+def _name(topic_partition: TopicPartition) -> str:
+    return f"{topic_partition.topic}-{topic_partition.partition}"
 
 
 def _listed(names: Sequence[str]) -> str:

@@ -42,7 +42,7 @@ class TransactionFacts(NamedTuple):
 class PartitionFacts(NamedTuple):
     """A partition that the group reads or has read. A number that is missing or unknown is -1."""
 
-    where: TopicPartition
+    topic_partition: TopicPartition
     committed: int
     """In a share group, the start offset."""
     committed_ms: int

@@ -74,13 +74,13 @@ class GroupOffsets:
             allow_share_group=self._allow_share_group,
             offsets=[
                 pb.OffsetToCommit(
-                    topic=where.topic,
-                    partition=where.partition,
+                    topic=topic_partition.topic,
+                    partition=topic_partition.partition,
                     offset=offset.offset,
                     leader_epoch=offset.leader_epoch if offset.leader_epoch >= 0 else None,
                     metadata=offset.metadata,
                 )
-                for where, offset in offsets.items()
+                for topic_partition, offset in offsets.items()
             ],
         )
         async with self._commit_lock:

@@ -215,16 +215,18 @@ class GroupSession:
 
     def _drain(self, gone: Iterable[TopicPartition]) -> None:
         """Let the listener finish its work on partitions in the background, and release each as soon as possible."""
-        for where in gone:
-            if where not in self._draining:
-                self._reader.pause(where)
+        for topic_partition in gone:
+            if topic_partition not in self._draining:
+                self._reader.pause(topic_partition)
                 # No task group: the listener's error must not end the consumer. `_drained` gives it to `poll`.
-                task = self._draining[where] = asyncio.get_running_loop().create_task(self._listener.drain(where))
-                task.add_done_callback(partial(self._drained, where))
+                task = self._draining[topic_partition] = asyncio.get_running_loop().create_task(
+                    self._listener.drain(topic_partition)
+                )
+                task.add_done_callback(partial(self._drained, topic_partition))
 
-    def _drained(self, where: TopicPartition, task: asyncio.Task[None]) -> None:
-        del self._draining[where]
-        self._released([where])
+    def _drained(self, topic_partition: TopicPartition, task: asyncio.Task[None]) -> None:
+        del self._draining[topic_partition]
+        self._released([topic_partition])
         error = None if task.cancelled() else task.exception()
         if isinstance(error, Exception):
             self._reader.fail(error)
@@ -268,8 +270,8 @@ class GroupSession:
     def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Return the current position in each assigned partition."""
         return {
-            where: OffsetAndMetadata(position.next_offset)
-            for where, position in self._reader.positions.items()
+            topic_partition: OffsetAndMetadata(position.next_offset)
+            for topic_partition, position in self._reader.positions.items()
             if position.next_offset >= 0
         }
 
@@ -292,9 +294,9 @@ class GroupSession:
 
     def note_committed(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
         """Remember that the group has these offsets."""
-        for where, committed in offsets.items():
-            self._sent_offsets[where] = committed.offset
-            self._reader.uncommitted.note_committed(where, committed.offset)
+        for topic_partition, committed in offsets.items():
+            self._sent_offsets[topic_partition] = committed.offset
+            self._reader.uncommitted.note_committed(topic_partition, committed.offset)
 
     @property
     def auto_commits(self) -> bool:
@@ -344,9 +346,9 @@ class GroupSession:
 
     def _uncommitted(self) -> dict[TopicPartition, OffsetAndMetadata]:
         return {
-            where: offset
-            for where, offset in self.positions().items()
-            if self._sent_offsets.get(where) != offset.offset
+            topic_partition: offset
+            for topic_partition, offset in self.positions().items()
+            if self._sent_offsets.get(topic_partition) != offset.offset
         }
 
     @property

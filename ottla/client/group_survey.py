@@ -29,7 +29,7 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
     described = await admin.describe_group(group_id)
     members = tuple(_member(described, member) for member in described.members)
     committed = await admin.group_offsets(group_id)
-    readers = {where: member for member in members for where in member.partitions}
+    readers = {topic_partition: member for member in members for topic_partition in member.partitions}
     group_partitions = sorted({*committed, *readers})
     coordinator = await admin.coordinator(group_id)
     positions = await partitions(admin, group_partitions, committed, {} if described.type == SHARE else readers)
@@ -64,18 +64,18 @@ async def partitions(
     reachable = [partition for partition in requested if leaders.get(partition, -1) >= 0]
     begins, ends = await bounds(admin, reachable)
     facts = []
-    for where in requested:
-        position = committed.get(where)
+    for topic_partition in requested:
+        position = committed.get(topic_partition)
         facts.append(
             PartitionFacts(
-                where=where,
+                topic_partition=topic_partition,
                 committed=-1 if position is None else position.offset,
                 committed_ms=-1 if position is None else position.commit_timestamp_ms,
-                start=begins.get(where, -1),
-                end=ends.get(where, -1),
-                leader=leaders.get(where, -1),
-                exists=where in leaders,
-                member=readers.get(where),
+                start=begins.get(topic_partition, -1),
+                end=ends.get(topic_partition, -1),
+                leader=leaders.get(topic_partition, -1),
+                exists=topic_partition in leaders,
+                member=readers.get(topic_partition),
                 leader_epoch=-1 if position is None else position.leader_epoch,
                 retries=retry_summary.read("" if position is None else position.metadata),
                 complete_count=0 if position is None else position.complete_count,
@@ -88,12 +88,12 @@ async def _with_transactions(
     admin: Admin, group_id: str, coordinator: int, positions: Sequence[PartitionFacts]
 ) -> tuple[PartitionFacts, ...]:
     """Add what follows the committed offsets that are not at the end."""
-    by_name = {position.where: position for position in positions}
+    by_name = {position.topic_partition: position for position in positions}
     by_node: dict[int, dict[tuple[str, int], int]] = {}
     for position in positions:
         if max(position.committed, position.start) < position.end:
             for node_id in (coordinator, position.leader):
-                by_node.setdefault(node_id, {})[position.where] = position.committed
+                by_node.setdefault(node_id, {})[position.topic_partition] = position.committed
     for node_id, offsets in by_node.items():
         try:
             answers = await admin.group_positions(node_id, group_id, offsets)
@@ -108,7 +108,7 @@ async def _with_transactions(
             transaction = TransactionFacts(*(getattr(answer.waits_for, field) for field in TransactionFacts._fields))
             if transaction.topic == answer.topic or transaction.age_ms >= PENDING_MS:
                 position = position._replace(waits_for=transaction)
-            by_name[position.where] = position._replace(
+            by_name[position.topic_partition] = position._replace(
                 next_record=max(position.next_record, answer.next_record_offset)
             )
     return tuple(by_name.values())
@@ -121,7 +121,9 @@ async def bounds(
     offsets = []
     for spec in (OffsetSpec.EARLIEST, OffsetSpec.LATEST):
         answers = await admin.offsets(dict.fromkeys(requested, spec)) if requested else {}
-        offsets.append({TopicPartition(*where): position.offset for where, position in answers.items()})
+        offsets.append(
+            {TopicPartition(*topic_partition): position.offset for topic_partition, position in answers.items()}
+        )
     return offsets[0], offsets[1]
 
 

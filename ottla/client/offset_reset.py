@@ -39,7 +39,7 @@ class Move(NamedTuple):
     """The reset of one partition."""
 
     group_id: str
-    where: TopicPartition
+    topic_partition: TopicPartition
     before: int
     """The committed offset; -1 if there is none."""
     after: int
@@ -70,8 +70,8 @@ def planned(
     has no offset to shift.
     """
     moves = []
-    for where in sorted(known):
-        position = known[where]
+    for topic_partition in sorted(known):
+        position = known[topic_partition]
         match scenario:
             case Scenario.EARLIEST:
                 after = position.start
@@ -84,7 +84,7 @@ def planned(
             case Scenario.SHIFT:
                 if position.committed < 0:
                     raise OffsetResetError(
-                        f"{where.topic}-{where.partition} has no committed offset to shift: use another option, or "
+                        f"{topic_partition.topic}-{topic_partition.partition} has no committed offset to shift: use another option, or "
                         f"exclude this partition with --topic"
                     )
                 after = position.committed + number
@@ -92,8 +92,8 @@ def planned(
                 after = position.by_time if position.by_time >= 0 else position.end
             case Scenario.FILE:
                 assert offsets is not None
-                after = offsets[where]
-        moves.append(_clamp_to_log(Move(group_id, where, position.committed, after), position))
+                after = offsets[topic_partition]
+        moves.append(_clamp_to_log(Move(group_id, topic_partition, position.committed, after), position))
     return moves
 
 
@@ -132,7 +132,7 @@ def exported(moves: Iterable[Move], *, with_group: bool) -> str:
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     for move in moves:
-        row: list[object] = [*move.where, move.after]
+        row: list[object] = [*move.topic_partition, move.after]
         writer.writerow([move.group_id, *row] if with_group else row)
     return out.getvalue()
 

@@ -51,9 +51,9 @@ def _place(damaged: pb.DamagedRange) -> tuple[str, int, int, int]:
 
 def _being_repaired(node_id: int, damaged: pb.DamagedRange) -> str:
     first, last = damaged.first_offset, damaged.last_offset
-    where = f" at offsets {first} to {last}" if first <= last else ""
+    label = f" at offsets {first} to {last}" if first <= last else ""
     state = f"not repaired yet: {damaged.obstacle}" if damaged.obstacle else "being repaired"
-    return f"{damaged.topic}-{damaged.partition} on node {node_id} is damaged{where}, and is {state}"
+    return f"{damaged.topic}-{damaged.partition} on node {node_id} is damaged{label}, and is {state}"
 
 
 async def describe_log_dirs(admin: Admin) -> tuple[list[pb.DescribeLogDirsResponse], list[int]]:

@@ -157,7 +157,7 @@ async def unique_records(admin: Admin, copies: Sequence[StrayLogCopy]) -> AsyncI
     """Yield the records of one partition's copies in pages, each once: leader epoch and offset identify a record."""
     seen: dict[int, list[range]] = {}
     for copy in copies:
-        offset, where = copy.log.log_start_offset, f"{copy.log.topic}-{copy.log.partition}"
+        offset, partition_name = copy.log.log_start_offset, f"{copy.log.topic}-{copy.log.partition}"
         aborted = await _aborted_batches(admin, copy)
         by_epoch: dict[int, range] = {}
         while data := await admin.read_stray_log(copy.node_id, copy.log.folder, offset):
@@ -167,7 +167,7 @@ async def unique_records(admin: Admin, copies: Sequence[StrayLogCopy]) -> AsyncI
                 if not header.is_control and header not in aborted:
                     records += [
                         record
-                        for record in decode_with_placeholders(data[position : position + header.size], where)
+                        for record in decode_with_placeholders(data[position : position + header.size], partition_name)
                         if record.offset >= offset
                         and not any(record.offset in offsets for offsets in seen.get(epoch, ()))
                     ]

@@ -31,15 +31,15 @@ class Format:
         """Return the version to write at a metadata level; 0 stands for a level that is not known yet."""
         return max(1, bisect_right(self.levels, level))
 
-    def check(self, version: int, where: str) -> None:
-        """Raise UnknownFormatError unless this release reads a version. `where` names the file, record or node."""
+    def check(self, version: int, label: str) -> None:
+        """Raise UnknownFormatError unless this release reads a version. `label` names the file, record or node."""
         if not 1 <= version <= len(self.levels):
-            raise unknown_format(where, f"{self.name} version {version}")
+            raise unknown_format(label, f"{self.name} version {version}")
 
 
-def unknown_format(where: str, what: str) -> UnknownFormatError:
+def unknown_format(label: str, what: str) -> UnknownFormatError:
     """Return the error for data that this release cannot read."""
-    return UnknownFormatError(f"{where} has {what}, which this release of Ottla does not know: run a newer release")
+    return UnknownFormatError(f"{label} has {what}, which this release of Ottla does not know: run a newer release")
 
 
 LOG_CHECKPOINT = Format("log checkpoint")

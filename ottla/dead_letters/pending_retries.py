@@ -27,7 +27,7 @@ POLL_S = 0.2
 class PendingRetry(NamedTuple):
     """A record that waits for a retry."""
 
-    where: TopicPartition
+    topic_partition: TopicPartition
     offset: int
     """The record's offset in its topic."""
     key: bytes | None
@@ -51,14 +51,14 @@ class PendingRetry(NamedTuple):
         return self.tries.due_ms if 0 < self.tries.due_ms < NEVER_MS else None
 
 
-def first_of_each_key(where: TopicPartition, retry_state: RetryLogState) -> list[PendingRetry]:
+def first_of_each_key(topic_partition: TopicPartition, retry_state: RetryLogState) -> list[PendingRetry]:
     """Return the first waiting record of each key in the retry log of a partition."""
     firsts: dict[bytes | int, PendingRetry] = {}
     for waiting in retry_state.waiting():
         name = waiting.offset if waiting.key is None else waiting.key
         first = firsts.get(name)
         if first is None:
-            firsts[name] = PendingRetry(where, waiting.offset, waiting.key, waiting.tries, waiting.place)
+            firsts[name] = PendingRetry(topic_partition, waiting.offset, waiting.key, waiting.tries, waiting.place)
         else:
             firsts[name] = first._replace(behind=first.behind + 1)
     return list(firsts.values())
@@ -82,22 +82,22 @@ class PendingRetries:
         """Return the first waiting record of each key. Raises RetryNotFoundError for a group without a retry log."""
         if not self._partitions:
             raise RetryNotFoundError(f"group {self._group} has no retry log: no ottla.App has run with this group")
-        return [retry for where in self._partitions for retry in await self._of_partition(where)]
+        return [retry for topic_partition in self._partitions for retry in await self._of_partition(topic_partition)]
 
-    async def _of_partition(self, where: TopicPartition) -> list[PendingRetry]:
+    async def _of_partition(self, topic_partition: TopicPartition) -> list[PendingRetry]:
         while True:
             try:
-                retry_state = await self._state(where)
+                retry_state = await self._state(topic_partition)
                 break
             except RecordGoneError:
                 # The log was cleaned in the meantime: read it from its new start.
                 continue
-        return first_of_each_key(where, retry_state)
+        return first_of_each_key(topic_partition, retry_state)
 
-    async def _state(self, where: TopicPartition) -> RetryLogState:
-        retry_state, log = RetryLogState(), self._log(where)
-        at = await self._logs.start(log, where.partition)
-        while records := await self._logs.read(log, where.partition, at):
+    async def _state(self, topic_partition: TopicPartition) -> RetryLogState:
+        retry_state, log = RetryLogState(), self._log(topic_partition)
+        at = await self._logs.start(log, topic_partition.partition)
+        while records := await self._logs.read(log, topic_partition.partition, at):
             for record in records:
                 mark = read(record.headers)
                 if mark is not None:
@@ -105,16 +105,16 @@ class PendingRetries:
             at = records[-1].offset + 1
         return retry_state
 
-    def _log(self, where: TopicPartition) -> str:
-        return topic_names.retry_log(self._group, where.topic)
+    def _log(self, topic_partition: TopicPartition) -> str:
+        return topic_names.retry_log(self._group, topic_partition.topic)
 
     async def record(self, retry: PendingRetry) -> Record:
         """Return the record itself. Raises RecordGoneError if it no longer waits."""
         at, among_dead_letters = retry.place
-        topic = topic_names.dead_letters(self._group) if among_dead_letters else self._log(retry.where)
-        records = await self._logs.read(topic, 0 if among_dead_letters else retry.where.partition, at)
+        topic = topic_names.dead_letters(self._group) if among_dead_letters else self._log(retry.topic_partition)
+        records = await self._logs.read(topic, 0 if among_dead_letters else retry.topic_partition.partition, at)
         if not records or records[0].offset != at:
-            raise RecordGoneError(f"record {retry.offset} of {retry.where.topic} no longer waits for a retry")
+            raise RecordGoneError(f"record {retry.offset} of {retry.topic_partition.topic} no longer waits for a retry")
         return original(records[0])
 
     async def retry_now(self, retries: Iterable[PendingRetry]) -> None:
@@ -131,18 +131,18 @@ class PendingRetries:
         deadline_s = loop.time() + max_wait_s
         while remaining and loop.time() < deadline_s:
             await asyncio.sleep(POLL_S)
-            partitions = dict.fromkeys(retry.where for retry in remaining)
-            waiting = [retry for where in partitions for retry in await self._of_partition(where)]
-            positions = {(retry.where, retry.offset) for retry in waiting if retry.state != "blocked"}
-            remaining = [retry for retry in remaining if (retry.where, retry.offset) in positions]
+            partitions = dict.fromkeys(retry.topic_partition for retry in remaining)
+            waiting = [retry for topic_partition in partitions for retry in await self._of_partition(topic_partition)]
+            positions = {(retry.topic_partition, retry.offset) for retry in waiting if retry.state != "blocked"}
+            remaining = [retry for retry in remaining if (retry.topic_partition, retry.offset) in positions]
         return remaining
 
     async def _write_requests(self, retries: Iterable[PendingRetry], request: Callable[[int], Redrive]) -> None:
         by_partition: defaultdict[TopicPartition, list[PendingRetry]] = defaultdict(list)
         for retry in retries:
-            by_partition[retry.where].append(retry)
-        for where, pending in by_partition.items():
-            view = RetryLogView(self._logs, self._log(where), where.partition)
+            by_partition[retry.topic_partition].append(retry)
+        for topic_partition, pending in by_partition.items():
+            view = RetryLogView(self._logs, self._log(topic_partition), topic_partition.partition)
             await view.read_on()
             redrives = [(retry.key, request(retry.offset)) for retry in pending]
             while redrives:

@@ -62,24 +62,24 @@ class Redriver:
             if entry is not None:
                 by_partition[TopicPartition(*entry.source[:2])].append(number)
         done = 0
-        for where, remaining in by_partition.items():
+        for topic_partition, remaining in by_partition.items():
             while remaining:
-                decided, left = await self._write(where, remaining, verdict)
+                decided, left = await self._write(topic_partition, remaining, verdict)
                 remaining = left
                 done += decided
                 progress(decided)
         return done
 
     async def _write(
-        self, where: TopicPartition, numbers: Sequence[int], verdict: DeadLetterVerdict
+        self, topic_partition: TopicPartition, numbers: Sequence[int], verdict: DeadLetterVerdict
     ) -> tuple[int, list[int]]:
         """Write the decisions of one partition. Returns how many were written, and which dead letters must be tried
         again.
         """
-        view = self._views.get(where)
+        view = self._views.get(topic_partition)
         if view is None:
-            topic = topic_names.retry_log(self._group, where.topic)
-            view = self._views[where] = RetryLogView(self._logs, topic, where.partition)
+            topic = topic_names.retry_log(self._group, topic_partition.topic)
+            view = self._views[topic_partition] = RetryLogView(self._logs, topic, topic_partition.partition)
         # The order matters: we must know every decision that was made before the claim that we write under.
         try:
             await view.read_on()
@@ -88,7 +88,7 @@ class Redriver:
                 raise
             raise NotRedrivableError(
                 f"dead letter {numbers[0]} cannot be redriven, because no app of group {self._group} has read "
-                f"{where.topic}-{where.partition}: start one with a handler for {where.topic}, and repeat the command"
+                f"{topic_partition.topic}-{topic_partition.partition}: start one with a handler for {topic_partition.topic}, and repeat the command"
             ) from error
         await self.read_on()
         by_key: defaultdict[bytes | int, list[DeadLetterEntry]] = defaultdict(list)

@@ -108,7 +108,7 @@ class Clients:
                 facts = await self.group(listed.group_id)
                 if facts is None:
                     continue
-                reads = any(partition.where.topic.startswith(prefix) for partition in facts.partitions)
+                reads = any(partition.topic_partition.topic.startswith(prefix) for partition in facts.partitions)
                 if facts.group_id in named or reads:
                     diagnoses[facts.group_id] = diagnose(facts)
         return diagnoses

@@ -300,7 +300,11 @@ class Cluster:
         offsets = (
             {}
             if facts is None
-            else {partition.where: partition.committed for partition in facts.partitions if partition.committed >= 0}
+            else {
+                partition.topic_partition: partition.committed
+                for partition in facts.partitions
+                if partition.committed >= 0
+            }
         )
         return self._observe(f"committed({group})", offsets)
 
@@ -321,7 +325,7 @@ class Cluster:
         ):
             return self._observe(f"lag({group})", -1)
         lags = {
-            partition.where: max(0, partition.end - max(partition.committed, partition.start))
+            partition.topic_partition: max(0, partition.end - max(partition.committed, partition.start))
             for partition in facts.partitions
         }
         self._observe(f"lag({group}) by partition", lags)
@@ -543,11 +547,11 @@ class Cluster:
         data = key.encode() if isinstance(key, str) else key
         return TopicPartition(topic, partition_for_key(data, max(count, 1)))
 
-    def _state(self, where: TopicPartition) -> PartitionInfo:
-        state = self._partitions().get(where)
+    def _state(self, topic_partition: TopicPartition) -> PartitionInfo:
+        state = self._partitions().get(topic_partition)
         if state is None:
             raise UnknownPartitionError(
-                f"there is no partition {where.partition} of topic {where.topic!r}; `topic(partitions=...)` creates it"
+                f"there is no partition {topic_partition.partition} of topic {topic_partition.topic!r}; `topic(partitions=...)` creates it"
             )
         return state
 

@@ -109,41 +109,41 @@ class SimObjectStores:
         """When those of them were lost or truncated that a listing can show to be."""
         self._rng = rng
 
-    def damage(self, where: str) -> None:
+    def damage(self, object_url: str) -> None:
         """Remove an object, truncate it, or flip one of its bits."""
-        data, modified_ms = self.objects[where]
-        self._lose(where)
+        data, modified_ms = self.objects[object_url]
+        self._lose(object_url)
         at = self._rng.randrange(len(data) or 1)
         if rest := self._rng.choice(
             (None, data[:at], data[:at] + bytes(byte ^ 1 for byte in data[at : at + 1]) + data[at + 1 :])
         ):
-            self.objects[where] = rest, modified_ms
-            if len(rest) == len(self.originals[where]):
-                del self.lost_ms[where]
+            self.objects[object_url] = rest, modified_ms
+            if len(rest) == len(self.originals[object_url]):
+                del self.lost_ms[object_url]
 
     def roll_back(self, to_ms: int) -> None:
         """Lose the objects that were written after a time, as a failover to an asynchronous replica does.
 
         The store still knows the cluster. Otherwise an operator would have to act.
         """
-        for where, (_, modified_ms) in list(self.objects.items()):
-            if modified_ms > to_ms and f"/{cluster_key('')}" not in where:
-                self._lose(where)
+        for object_url, (_, modified_ms) in list(self.objects.items()):
+            if modified_ms > to_ms and f"/{cluster_key('')}" not in object_url:
+                self._lose(object_url)
 
-    def _lose(self, where: str) -> None:
-        self.originals.setdefault(where, self.objects.pop(where)[0])
-        self.never_intact.discard(where)
-        self.lost_ms.setdefault(where, wall_ms())
+    def _lose(self, object_url: str) -> None:
+        self.originals.setdefault(object_url, self.objects.pop(object_url)[0])
+        self.never_intact.discard(object_url)
+        self.lost_ms.setdefault(object_url, wall_ms())
 
-    def store_object(self, where: str, data: bytes, modified_ms: int) -> None:
+    def store_object(self, object_url: str, data: bytes, modified_ms: int) -> None:
         """Carry out an upload."""
-        self.objects[where] = data, modified_ms
-        self.originals.pop(where, None)
-        self.lost_ms.pop(where, None)
-        self.never_intact.discard(where)
-        if self.damage_rate and ObjectName.parse(where) and self._rng.random() < self.damage_rate:
-            self.damage(where)
-            self.never_intact.add(where)
+        self.objects[object_url] = data, modified_ms
+        self.originals.pop(object_url, None)
+        self.lost_ms.pop(object_url, None)
+        self.never_intact.discard(object_url)
+        if self.damage_rate and ObjectName.parse(object_url) and self._rng.random() < self.damage_rate:
+            self.damage(object_url)
+            self.never_intact.add(object_url)
 
     def open_store(self, node_id: int, url: str) -> ObjectStore:
         """Return the store of a URL, as a node sees it."""
@@ -181,23 +181,25 @@ class SimObjectStores:
             await asyncio.sleep(self._rng.uniform(3, 15))
             self.roll_back(wall_ms() - self._rng.choice((500, 2000, 8000)))
 
-    async def request(self, node_id: int, method: str, where: str, effect: Callable[[], T], size: int = 0) -> T:
+    async def request(self, node_id: int, method: str, object_url: str, effect: Callable[[], T], size: int = 0) -> T:
         """Carry out a request that sends `size` bytes, or fail. Raises ObjectStoreError."""
         self.requests[method] += 1
         await self.uplink.transfer(size)
         await asyncio.sleep(self._rng.uniform(0, self.latency_s))
         if node_id in self.refused_nodes:
-            raise ObjectStoreError(f"cannot {method} {where}: the store answered 403")
+            raise ObjectStoreError(f"cannot {method} {object_url}: the store answered 403")
         if self.is_down:
-            raise TransientStoreError(f"cannot {method} {where}: the store answered 503")
+            raise TransientStoreError(f"cannot {method} {object_url}: the store answered 503")
         if not self._take_token():
             self.throttled += 1
-            raise ThrottledError(f"cannot {method} {where}: the store answered 503 SlowDown")
+            raise ThrottledError(f"cannot {method} {object_url}: the store answered 503 SlowDown")
         if self._rng.random() < self.failure_rate:
             delay_s = self._rng.choice((None, 0, self._rng.uniform(0, LATE_S)))
             if delay_s is not None:
                 asyncio.get_running_loop().call_later(delay_s, effect, context=Context())
-            raise self._rng.choice((ObjectStoreError, TransientStoreError))(f"cannot {method} {where}: no response")
+            raise self._rng.choice((ObjectStoreError, TransientStoreError))(
+                f"cannot {method} {object_url}: no response"
+            )
         result = effect()
         await asyncio.sleep(self._rng.uniform(0, self.latency_s))
         return result
@@ -220,16 +222,16 @@ class _SimStore(ObjectStore):
         self._stores = stores
 
     async def put(self, key: str, data: bytes) -> None:
-        where, now_ms = f"{self.url}/{key}", wall_ms()
-        is_same = where in self._stores.originals or self._objects.get(where, (data,))[0] == data
-        assert is_same, f"{where} gets other content (redpanda#9597)"
-        await self._request("put", where, lambda: self._stores.store_object(where, data, now_ms), len(data))
+        object_url, now_ms = f"{self.url}/{key}", wall_ms()
+        is_same = object_url in self._stores.originals or self._objects.get(object_url, (data,))[0] == data
+        assert is_same, f"{object_url} gets other content (redpanda#9597)"
+        await self._request("put", object_url, lambda: self._stores.store_object(object_url, data, now_ms), len(data))
 
     async def get(self, key: str, start: int, size: int) -> memoryview:
-        where = f"{self.url}/{key}"
-        stored = await self._request("get", where, lambda: self._objects.get(where))
+        object_url = f"{self.url}/{key}"
+        stored = await self._request("get", object_url, lambda: self._objects.get(object_url))
         if stored is None:
-            raise MissingObjectError(f"{where} does not exist")
+            raise MissingObjectError(f"{object_url} does not exist")
         data = memoryview(stored[0])[start : start + size]
         await self._stores.downlink.transfer(len(data))
         return data
@@ -237,14 +239,14 @@ class _SimStore(ObjectStore):
     async def list_objects(self, folder: str) -> AsyncIterator[list[StoredObject]]:
         prefix = f"{self.url}/{folder}/"
         listed = [
-            StoredObject(where[len(self.url) + 1 :], len(data), modified_ms)
-            for where, (data, modified_ms) in (await self._request("list", prefix, self._objects.copy)).items()
-            if where.startswith(prefix)
+            StoredObject(object_url[len(self.url) + 1 :], len(data), modified_ms)
+            for object_url, (data, modified_ms) in (await self._request("list", prefix, self._objects.copy)).items()
+            if object_url.startswith(prefix)
         ]
         await self._stores.downlink.transfer(sum(len(stored.key) for stored in listed))
         # Most stores sort their keys, but none has to.
         yield sorted(listed) if self._stores.sorts_listings else listed
 
     async def delete(self, key: str) -> None:
-        where = f"{self.url}/{key}"
-        await self._request("delete", where, lambda: self._objects.pop(where, None))
+        object_url = f"{self.url}/{key}"
+        await self._request("delete", object_url, lambda: self._objects.pop(object_url, None))

@@ -40,7 +40,7 @@ class TopicClient(Protocol):
         """Describe in sentences the named groups, and the groups that read a topic whose name begins with `prefix`."""
         ...
 
-    async def move_leader(self, where: TopicPartition, node: int, replicas: Collection[int]) -> None:
+    async def move_leader(self, topic_partition: TopicPartition, node: int, replicas: Collection[int]) -> None:
         """Make a replica the preferred leader and elect it."""
         ...
 

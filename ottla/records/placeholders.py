@@ -16,22 +16,24 @@ HEADER = "ottla-undecodable-batch"
 """The header of a placeholder. Its value has the partition and the reason, as text."""
 
 
-def placeholder(where: str, header: BatchHeader, batch: Buffer, error: Exception) -> Record:
-    """Return the placeholder of a batch. `where` names its partition, such as orders-0.
+def placeholder(partition_name: str, header: BatchHeader, batch: Buffer, error: Exception) -> Record:
+    """Return the placeholder of a batch. `partition_name` names its partition, such as orders-0.
 
     It has the batch's last offset, so it follows the records that were decoded, wherever in the batch a reader starts.
     """
-    reason = f"{where}: the batch with the offsets {header.base_offset} to {header.last_offset} is invalid: {error}"
+    reason = (
+        f"{partition_name}: the batch with the offsets {header.base_offset} to {header.last_offset} is invalid: {error}"
+    )
     return Record(header.last_offset, header.max_timestamp, None, bytes(batch), ((HEADER, reason.encode()),))
 
 
-def placeholder_reason(where: str, record: Record) -> str | None:
+def placeholder_reason(partition_name: str, record: Record) -> str | None:
     """Return why a batch cannot be decoded, if the record is a placeholder of this partition.
 
     The header alone does not decide: it stays when a user edits the dead letter or reads it in another topic.
     """
     name, reason = record.headers[0] if record.headers else ("", None)
-    if name != HEADER or reason is None or not reason.startswith(f"{where}: ".encode()):
+    if name != HEADER or reason is None or not reason.startswith(f"{partition_name}: ".encode()):
         return None
     try:
         validate_batch(record.value or b"")
@@ -40,7 +42,7 @@ def placeholder_reason(where: str, record: Record) -> str | None:
     return reason.decode(errors="replace")
 
 
-def decode_with_placeholders(batches: Buffer, where: str) -> Iterator[Record]:
+def decode_with_placeholders(batches: Buffer, partition_name: str) -> Iterator[Record]:
     """Decode all records except control records.
 
     Raises UnreadableBatchError only for a wrong checksum: that is damage, so another fetch may return the batch intact.
@@ -55,4 +57,4 @@ def decode_with_placeholders(batches: Buffer, where: str) -> Iterator[Record]:
         try:
             yield from unpack(header, batches, position)
         except UNREADABLE as error:
-            yield placeholder(where, header, batches[position : position + header.size], error)
+            yield placeholder(partition_name, header, batches[position : position + header.size], error)

@@ -219,11 +219,14 @@ class MemoryCluster:
 
     async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
         """Return the offsets after the last records."""
-        return {where: self.topics[where.topic][where.partition].end for where in partitions}
+        return {
+            topic_partition: self.topics[topic_partition.topic][topic_partition.partition].end
+            for topic_partition in partitions
+        }
 
-    async def start_position(self, where: TopicPartition) -> int:
+    async def start_position(self, topic_partition: TopicPartition) -> int:
         """Return the first offset."""
-        return await self.start(*where)
+        return await self.start(*topic_partition)
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
         """Append a record."""
@@ -271,8 +274,9 @@ class MemoryMember:
     def will_receive_records(self) -> bool:
         """Return whether a partition has unread records, and its worker has room for them."""
         return any(
-            position < self._cluster.topics[where.topic][where.partition].end and not self._listener.is_full(where)
-            for where, position in self._positions.items()
+            position < self._cluster.topics[topic_partition.topic][topic_partition.partition].end
+            and not self._listener.is_full(topic_partition)
+            for topic_partition, position in self._positions.items()
         )
 
     async def subscribe(self, topics: Sequence[str] | re.Pattern[str], *, listener: object | None = None) -> None:
@@ -306,15 +310,15 @@ class MemoryMember:
 
     def _take_records(self, max_records: int) -> Sequence[tuple[TopicPartition, Sequence[Record]]]:
         polled: list[tuple[TopicPartition, Sequence[Record]]] = []
-        for where, position in self._positions.items():
-            if where not in self._paused:
-                log = self._cluster.topics[where.topic][where.partition]
+        for topic_partition, position in self._positions.items():
+            if topic_partition not in self._paused:
+                log = self._cluster.topics[topic_partition.topic][topic_partition.partition]
                 records = log.read(position, max_records)
                 max_records -= len(records)
                 self._cluster.moves += len(records)
-                self._positions[where] = position + len(records)
+                self._positions[topic_partition] = position + len(records)
                 if records:
-                    polled.append((where, records))
+                    polled.append((topic_partition, records))
         return polled
 
     async def _refresh_topics(self) -> None:
@@ -341,7 +345,10 @@ class MemoryMember:
         self, partitions: Iterable[tuple[str, int]]
     ) -> Mapping[TopicPartition, OffsetAndMetadata | None]:
         """Return the group's stored offsets."""
-        return {TopicPartition(*where): self._committed.get(TopicPartition(*where)) for where in partitions}
+        return {
+            TopicPartition(*topic_partition): self._committed.get(TopicPartition(*topic_partition))
+            for topic_partition in partitions
+        }
 
     def position(self, where: tuple[str, int]) -> int | None:
         """Return the offset of the next record."""

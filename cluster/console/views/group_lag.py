@@ -35,11 +35,11 @@ class LagProgress(NamedTuple):
 
 def position_lag(state: SurveyedCluster, position: PositionState) -> PositionLag:
     """Return the lag in one partition."""
-    where = position.topic, position.partition, position.offset
+    position_key = position.topic, position.partition, position.offset
     leader = state.leader_replica(position.topic, position.partition)
     if leader is None:
-        return PositionLag(GroupPartitionLag(*where, position.committed_ms, None, None, None, stuck=False))
-    record = state.next_records.get(CommittedPosition(*where)) or NextRecord(position.offset)
+        return PositionLag(GroupPartitionLag(*position_key, position.committed_ms, None, None, None, stuck=False))
+    record = state.next_records.get(CommittedPosition(*position_key)) or NextRecord(position.offset)
     lag = position.lag(leader.log_start, leader.high_watermark) if record.offset < leader.high_watermark else 0
     written_ms = record.timestamp_ms if lag else state.at_ms
     lag_s = None if written_ms < 0 else round(max(state.at_ms - written_ms, 0) / 1000, 1)
@@ -48,7 +48,9 @@ def position_lag(state: SurveyedCluster, position: PositionState) -> PositionLag
     )
     waits = is_unmoved and (record.is_open or position.is_pending)
     stuck = is_unmoved and not waits
-    partition_lag = GroupPartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits)
+    partition_lag = GroupPartitionLag(
+        *position_key, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits
+    )
     if min(position.offset_before, leader.high_watermark_before) < 0:
         return PositionLag(partition_lag)
     produced = leader.high_watermark - leader.high_watermark_before

@@ -166,11 +166,11 @@ def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
 
 def _of_partitions(level: ProblemLevel, topics: Mapping[str, int], verbs: tuple[str, str], advice: str) -> Problem:
     count, names = sum(topics.values()), sorted(topics, key=lambda name: (name.startswith("__"), name))
-    where = names[0] if len(names) == 1 else f"{len(names)} topics"
+    label = names[0] if len(names) == 1 else f"{len(names)} topics"
     more = " and others" if len(names) > NAMED_MAX else ""
     named = f"They belong to {', '.join(names[:NAMED_MAX])}{more}. " if len(names) > 1 else ""
     page = f"/topics/{names[0]}" if len(names) == 1 else "/topics"
-    return Problem(level, f"{counted(count, 'partition')} of {where} {verbs[count != 1]}.", named + advice, page)
+    return Problem(level, f"{counted(count, 'partition')} of {label} {verbs[count != 1]}.", named + advice, page)
 
 
 def silent_node_problem(node_id: int) -> Problem:

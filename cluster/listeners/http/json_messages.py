@@ -102,12 +102,12 @@ def _fill(message: Message, document: object, path: str) -> None:
         field = _field(kind, name, path)
         if value is None:
             continue
-        where = f"{path}.{name}"
+        label = f"{path}.{name}"
         try:
-            _set(message, field, value, where)
+            _set(message, field, value, label)
         except (json_format.ParseError, ValueError, TypeError) as error:
             reason = _expected_form(field) or _shown(str(error))
-            raise InvalidRequestError(f"{where} cannot be {_shown(value)}: {reason}") from None
+            raise InvalidRequestError(f"{label} cannot be {_shown(value)}: {reason}") from None
 
 
 def _expected_form(field: FieldDescriptor) -> str | None:
@@ -131,7 +131,7 @@ def _field(kind: Descriptor, name: str, path: str) -> FieldDescriptor:
     return field
 
 
-def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> None:
+def _set(message: Message, field: FieldDescriptor, value: Any, label: str) -> None:
     kind = field.message_type
     is_text = field.type in (field.TYPE_STRING, field.TYPE_BYTES)
     if not is_text and (kind is None or _is_map(field) or kind.full_name.startswith(WELL_KNOWN)):
@@ -148,10 +148,10 @@ def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> No
         setattr(message, field.name, _text(field, value))
     elif field.is_repeated:
         for index, item in enumerate(value):
-            _fill(target.add(), item, f"{where}[{index}]")
+            _fill(target.add(), item, f"{label}[{index}]")
     else:
         target.SetInParent()
-        _fill(target, value, where)
+        _fill(target, value, label)
 
 
 def _has_long_text(value: object) -> bool:

@@ -40,9 +40,9 @@ class EarlierAttempt(NamedTuple):
 class KeyScan:
     """Reads from a cursor's position on, until it finds a conflict or the request's own batch."""
 
-    def __init__(self, where: str, position: int, producer_id: int, keys: Collection[bytes]) -> None:
-        """`where` names the partition in messages, such as orders-0."""
-        self._where = where
+    def __init__(self, partition_name: str, position: int, producer_id: int, keys: Collection[bytes]) -> None:
+        """`partition_name` names the partition in messages, such as orders-0."""
+        self._partition_name = partition_name
         self._position = position
         self._producer_id = producer_id
         self._keys = keys
@@ -69,14 +69,14 @@ class KeyScan:
         self._scanned_records += max(header.records_count, 1)
         if self._scanned_records > SCAN_RECORDS_MAX or self.scanned_bytes > SCAN_BYTES_MAX:
             raise CursorTooOldError(
-                f"{self._where} has more than {SCAN_RECORDS_MAX:,} records or {SCAN_BYTES_MAX >> 20} MiB after the "
+                f"{self._partition_name} has more than {SCAN_RECORDS_MAX:,} records or {SCAN_BYTES_MAX >> 20} MiB after the "
                 f"cursor's offset {self._position}"
             )
         if header.is_control:
             if self.has_gaps:
                 # They may have made another attempt of this request fail with ABORTED.
                 raise CursorTooOldError(
-                    f"compaction may have removed aborted records of {self._where} after offset {self._position}"
+                    f"compaction may have removed aborted records of {self._partition_name} after offset {self._position}"
                 )
             return None
         try:
@@ -89,7 +89,7 @@ class KeyScan:
                     return Conflict(offset, key)
         except UNREADABLE as error:
             raise CursorTooOldError(
-                f"the batch at offset {header.base_offset} of {self._where} cannot be decoded ({error})"
+                f"the batch at offset {header.base_offset} of {self._partition_name} cannot be decoded ({error})"
             ) from None
         return None
 

@@ -25,16 +25,16 @@ the event loop, and a publish needs about twenty of them."""
 class BatchUnpacker:
     """Decodes batches. One that cannot be decoded yields its placeholder."""
 
-    def __init__(self, batches: Buffer, offset: int, where: str, key: bytes | None = None) -> None:
+    def __init__(self, batches: Buffer, offset: int, partition_name: str, key: bytes | None = None) -> None:
         """Skip the records before `offset`, and with a `key` also the batches that cannot contain it.
 
-        `where` names the partition in messages, such as orders-0.
+        `partition_name` names the partition in messages, such as orders-0.
         """
         self._key = key
         self._batches = memoryview(batches)
         self._headers = iter_headers(self._batches)
         self._offset = offset
-        self._where = where
+        self._partition_name = partition_name
         self._records: Iterator[Record] = iter(())
         self._open_batch: tuple[BatchHeader, memoryview] | None = None
         self.unpacked_bytes = 0
@@ -75,7 +75,7 @@ class BatchUnpacker:
                 records.append(record)  # noqa: PERF402 - records before an unreadable one are kept
         except UNREADABLE as error:
             assert self._open_batch is not None, "records come from an open batch"
-            records.append(placeholder(self._where, *self._open_batch, error))
+            records.append(placeholder(self._partition_name, *self._open_batch, error))
             self._records = iter(())
         return records
 
@@ -93,4 +93,4 @@ class BatchUnpacker:
                 self._records = decode_records(header, data)
                 self.unpacked_bytes += len(data)
         except UNREADABLE as error:
-            self._records = iter((placeholder(self._where, header, batch, error),))
+            self._records = iter((placeholder(self._partition_name, header, batch, error),))

@@ -152,7 +152,10 @@ class GroupCoordinatorClient:
             require_stable=True,
         )
         check_stable(member.group, offsets)
-        return [PartitionOffset(*where, committed.offset, committed.metadata) for where, committed in offsets.items()]
+        return [
+            PartitionOffset(*topic_partition, committed.offset, committed.metadata)
+            for topic_partition, committed in offsets.items()
+        ]
 
     async def _commit(self, caller: Caller, member: MemberRef, positions: Sequence[PartitionOffset]) -> Sequence[int]:
         topics: dict[str, list[OffsetCommitRequestPartition]] = {}

@@ -84,8 +84,8 @@ class NodeLogReader:
                 continue
             was_at_end, self._end = self.is_at_end, fetched.last_stable_offset
             if len(fetched.batches):
-                where = f"{self._topic}-{self._partition}"
-                self._unpacker = BatchUnpacker(fetched.batches, self._next, where)
+                partition_name = f"{self._topic}-{self._partition}"
+                self._unpacker = BatchUnpacker(fetched.batches, self._next, partition_name)
                 self._next = fetched.next_offset
             elif self.is_at_end and not was_at_end:
                 return ()
@@ -107,16 +107,16 @@ class NodeLogReader:
     async def _skip_deleted(self, offset: int) -> None:
         """Continue at the first available record. Raises LogTruncatedError if the log ends before `offset`."""
         reply = await self._node.leaders.call(GetOffsetRange(self._topic, self._partition))
-        where = f"{self._topic}-{self._partition}"
+        partition_name = f"{self._topic}-{self._partition}"
         if reply.end < offset:
             # Clients with records in flight would receive other records with the same offsets.
             raise LogTruncatedError(
-                f"{where} ends at {reply.end}, and {offset} was next: it was truncated or recreated"
+                f"{partition_name} ends at {reply.end}, and {offset} was next: it was truncated or recreated"
             )
         if offset < reply.start:
             log.warning(
                 "records were deleted before the group read them",
-                partition=where,
+                partition=partition_name,
                 first_offset=offset,
                 next_offset=reply.start,
             )

@@ -134,8 +134,8 @@ class NodeLogs:
                 if error.code == ErrorCode.OFFSET_OUT_OF_RANGE:
                     raise RecordGoneError(str(error)) from error
                 raise
-            where = f"{topic}-{partition}"
-            records = await BatchUnpacker(reply.batches, offset, where).next()
+            partition_name = f"{topic}-{partition}"
+            records = await BatchUnpacker(reply.batches, offset, partition_name).next()
             if records or not reply.batches:
                 return records
             offset = reply.next_offset

@@ -49,17 +49,17 @@ class OutstandingRecords:
         opened = InFlightRecords(
             f"{self._name}-{self._claim_count}", dispatcher, reader, self._limit, self.memory, self
         )
-        where = dispatcher.source[1:]
-        before = self._latest.get(where)
+        topic_partition = dispatcher.source[1:]
+        before = self._latest.get(topic_partition)
         if before is not None:
             # The partition was claimed again: records whose acknowledgement was not committed are delivered again.
             self._forget(before, committed=False)
-        self._partitions[opened.name] = self._latest[where] = opened
+        self._partitions[opened.name] = self._latest[topic_partition] = opened
         return opened
 
-    def close_partition(self, where: tuple[str, int], *, committed: bool) -> None:
+    def close_partition(self, topic_partition: tuple[str, int], *, committed: bool) -> None:
         """Stop delivering a partition. `committed` says whether the committed offset covers all acknowledgements."""
-        closed = self._latest.pop(where, None)
+        closed = self._latest.pop(topic_partition, None)
         if closed is not None:
             self._forget(closed, committed=committed)
 

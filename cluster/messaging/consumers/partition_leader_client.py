@@ -228,12 +228,12 @@ class PartitionLeaderClient:
         return LeaderAnswer(start=offset, end=end.offset, last_epoch=last_epoch, checks_continuity=True)
 
     async def _offset_range(self, query: GetOffsetRange) -> LeaderAnswer:
-        where = query.topic, query.partition
+        topic_partition = query.topic, query.partition
         if query.closed_at >= 0:
-            self._partitions.require_final_end(*where, query.closed_at)
-        start = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.EARLIEST, -1)
+            self._partitions.require_final_end(*topic_partition, query.closed_at)
+        start = await self._offsets.find(THIS_BROKER, *topic_partition, OffsetQuery.EARLIEST, -1)
         isolation = Isolation.READ_COMMITTED if query.stable else Isolation.READ_UNCOMMITTED
-        end = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.LATEST, -1, isolation)
+        end = await self._offsets.find(THIS_BROKER, *topic_partition, OffsetQuery.LATEST, -1, isolation)
         _check(start.error or end.error)
         return LeaderAnswer(start=start.offset, end=end.offset)
 

@@ -72,12 +72,12 @@ class DelayLeader:
 
     async def handle_rpc(self, request: DelayedBatches) -> CommittedBatches:
         """Store the batches. Offsets are -1, because stored records do not have one in their topic yet."""
-        where = DelayTarget(request.topic, request.partition)
+        target = DelayTarget(request.topic, request.partition)
         try:
-            shard = self.runtime.shard(str(where))
+            shard = self.runtime.shard(str(target))
             self._require_room()
             version = formats.DELAYED_RECORD.version_at(self._metadata.image.metadata_level)
-            stores = [_store_request(where, request, delay, version) for delay in request.delays]
+            stores = [_store_request(target, request, delay, version) for delay in request.delays]
         except OttlaError as error:
             return CommittedBatches.of([Refusal.of(error)] * max(1, len(request.delays)))
         try:
@@ -96,23 +96,23 @@ class DelayLeader:
             )
 
 
-def _store_request(where: DelayTarget, request: DelayedBatches, delay: DelayedBatch, version: int) -> StoreDelay:
-    name = DelayKey(where, parse_header(delay.batch).producer_id)
+def _store_request(target: DelayTarget, request: DelayedBatches, delay: DelayedBatch, version: int) -> StoreDelay:
+    name = DelayKey(target, parse_header(delay.batch).producer_id)
     value = DelayValue(delay.due_ms, request.topic_id, delay.partitions, delay.batch, version)
     return StoreDelay(name, value, delay.delay_ms)
 
 
 async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:
     """Store a batch. Raises InvalidRecordError if other records wait, or are being stored, under its request id."""
-    name, batch, where = str(request.name), request.value.batch, str(request.name.where)
+    name, batch, target = str(request.name), request.value.batch, str(request.name.target)
     known, uncommitted = shard.machine.waiting.get(name), shard.machine.uncommitted.setdefault(name, [])
     uncommitted.append(batch)
     try:
         if known is not None:
             if (value := await shard.read_value_at(known.offset)) is not None:
-                await check_same(decode(value).batch, batch, where)
+                await check_same(decode(value).batch, batch, target)
         elif len(uncommitted) > 1:
-            await check_same(uncommitted[0], batch, where)
+            await check_same(uncommitted[0], batch, target)
         await shard.call(request)
     finally:
         uncommitted.remove(batch)

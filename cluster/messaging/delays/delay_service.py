@@ -62,10 +62,10 @@ class DelayedRequest(NamedTuple):
     due: DueTime
 
 
-def _leader_in(image: MetadataImage, where: DelayTarget) -> int | None:
+def _leader_in(image: MetadataImage, target: DelayTarget) -> int | None:
     """Return the node that stores a partition's delayed records, or None if the internal topic does not exist."""
     topic = image.topics_by_name.get(DELAYS_TOPIC)
-    return None if topic is None else topic.partitions[partition_for(str(where), len(topic.partitions))].leader
+    return None if topic is None else topic.partitions[partition_for(str(target), len(topic.partitions))].leader
 
 
 class _DelayLeaderLocator:
@@ -154,22 +154,22 @@ class DelayService:
         await run_in_cpu_thread(validate_by_either_clock, batch, config, due.wall_ms, machine_ms)
 
     def submit(
-        self, where: DelayTarget, request: DelayedRequest, max_wait_s: float, order: PublishOrder | None
+        self, target: DelayTarget, request: DelayedRequest, max_wait_s: float, order: PublishOrder | None
     ) -> Outcome:
         """Begin to store records, as in `PublishService.submit`. Their offset is -1."""
-        return self._rounds.submit(_DelayLog(self, where), request, len(request.batch), max_wait_s, order)
+        return self._rounds.submit(_DelayLog(self, target), request, len(request.batch), max_wait_s, order)
 
     async def send(
-        self, where: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int], timeout_s: float
+        self, target: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int], timeout_s: float
     ) -> CommittedBatches:
         """Send the requests once, as `Destination.attempt` does. Raises PeerGoneError, UnknownTopicError."""
-        topic = self._admin.image.topics_by_name.get(where.topic)
+        topic = self._admin.image.topics_by_name.get(target.topic)
         if topic is None:
-            raise UnknownTopicError(f"there is no topic {where.topic!r} any more")
+            raise UnknownTopicError(f"there is no topic {target.topic!r} any more")
         if DELAYS_TOPIC not in self._admin.image.topics_by_name:
             self._topic_needed.set()
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
-        refusals = await self._refuse_reused_ids(where, requests, orders)
+        refusals = await self._refuse_reused_ids(target, requests, orders)
         batches = [
             DelayedBatch(batch, count, due.wall_ms, due.delay_ms)
             for (batch, count, due), refusal in zip(requests, refusals, strict=True)
@@ -178,7 +178,7 @@ class DelayService:
         results: list[int | Refusal] = []
         if batches:
             wait_ms = int(LEADER_SHARE * timeout_s * 1000)
-            sent = DelayedBatches(where.topic, topic.topic_id, where.partition, wait_ms, batches)
+            sent = DelayedBatches(target.topic, topic.topic_id, target.partition, wait_ms, batches)
             results += (await self._leaders.call_target_once(sent, timeout_s)).results
         for index, refusal in enumerate(refusals):
             if refusal is not None and index <= len(results):
@@ -186,12 +186,12 @@ class DelayService:
         return CommittedBatches.of(results)
 
     async def _refuse_reused_ids(
-        self, where: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int]
+        self, target: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int]
     ) -> list[Refusal | None]:
         """Return a refusal for each request whose id is in use or that follows such a one in its order, else None."""
         batches = [request.batch for request in requests]
         try:
-            reasons = (await self._reused_ids.find(where, batches, ID_CHECK_SHARE * ATTEMPT_S)).reasons
+            reasons = (await self._reused_ids.find(target, batches, ID_CHECK_SHARE * ATTEMPT_S)).reasons
         except OttlaError:
             # Delayed records do not need their topic's leader yet. If their id is in use, they get another when due.
             reasons = {}
@@ -208,20 +208,20 @@ class _DelayLog(NamedTuple):
     """The log of a partition's delayed records as a `Destination`."""
 
     service: DelayService
-    where: DelayTarget
+    target: DelayTarget
 
     @property
     def name(self) -> str:
-        return f"{DELAYS_TOPIC} for {self.where.topic}-{self.where.partition}"
+        return f"{DELAYS_TOPIC} for {self.target.topic}-{self.target.partition}"
 
     @property
     def stops_at_refusal(self) -> bool:
         return False
 
     def leader_in(self, image: MetadataImage) -> int | None:
-        return _leader_in(image, self.where)
+        return _leader_in(image, self.target)
 
     async def attempt(
         self, requests: Sequence[DelayedRequest], orders: Sequence[int], timeout_s: float
     ) -> CommittedBatches:
-        return await self.service.send(self.where, requests, orders, timeout_s)
+        return await self.service.send(self.target, requests, orders, timeout_s)

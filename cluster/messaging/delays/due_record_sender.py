@@ -63,11 +63,11 @@ class DueRecordSender:
     def _queue_delivery(
         self, tasks: asyncio.TaskGroup, shard: CoordinatorShard[DelayStateMachine], due: PendingDelivery
     ) -> None:
-        where = DelayKey.parse(due.name).where
-        key = shard, str(where)
+        target = DelayKey.parse(due.name).target
+        key = shard, str(target)
         delivery = self._deliveries.get(key)
         if delivery is None:
-            delivery = self._deliveries[key] = PartitionDelivery(shard, where, self._context)
+            delivery = self._deliveries[key] = PartitionDelivery(shard, target, self._context)
             delivery.waiting.append(due)
             tasks.create_task(self._run(key, delivery))
         else:

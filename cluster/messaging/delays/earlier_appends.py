@@ -56,13 +56,13 @@ class EarlierAppends:
         self._partitions = partitions
         self._leaders = peers.register(FIND_APPENDS, self, PartitionLeaderLocator(metadata_view))
 
-    async def find(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
+    async def find(self, target: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
         """Return the requests that are committed. Raises OttlaError when that is currently unknown."""
-        query = FindAppends(*where, since_ms, array("Q", requests).tobytes())
+        query = FindAppends(*target, since_ms, array("Q", requests).tobytes())
         try:
             reply = await self._leaders.call_target_once(query, CALL_S)
         except (PeerGoneError, UnknownTopicError) as error:
-            raise NotCaughtUpError(f"the leader of {where} does not report what it contains: {error}") from error
+            raise NotCaughtUpError(f"the leader of {target} does not report what it contains: {error}") from error
         return set(array("Q", reply.requests))
 
     async def handle_rpc(self, query: FindAppends) -> FoundAppends:
@@ -74,8 +74,8 @@ class EarlierAppends:
         appended = await self._search_log(DelayTarget(query.topic, query.partition), query.since_ms, requests)
         return FoundAppends(array("Q", appended).tobytes())
 
-    async def _search_log(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
-        partition = self._partitions.serve(*where)
+    async def _search_log(self, target: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
+        partition = self._partitions.serve(*target)
         epoch = partition.leader().leader_epoch
         producer_ids, appended, last = set(requests), set[int](), -1
         offset, end = partition.log.appended_since(since_ms), partition.log.log_end_offset

@@ -71,11 +71,11 @@ class PartitionDelivery:
     """Delivers the records that one coordinator stores for one partition: fill `waiting`, then `run_delivery`."""
 
     def __init__(
-        self, shard: CoordinatorShard[DelayStateMachine], where: DelayTarget, context: DeliveryContext
+        self, shard: CoordinatorShard[DelayStateMachine], target: DelayTarget, context: DeliveryContext
     ) -> None:
         self.waiting: deque[PendingDelivery] = deque()
         self._shard = shard
-        self._where = where
+        self._target = target
         self._context = context
         self._has_warned = False
 
@@ -98,7 +98,7 @@ class PartitionDelivery:
 
     def _has_leader(self) -> bool:
         """Return whether the partition has a leader, as far as known. `_send` handles deleted topics."""
-        registration = self._context.metadata_view.image.partition(*self._where)
+        registration = self._context.metadata_view.image.partition(*self._target)
         return registration is None or registration.leader >= 0
 
     async def _send(self) -> bool:
@@ -122,7 +122,7 @@ class PartitionDelivery:
             # The records may arrive even if the answer is lost.
             pending.known_until_ms = pending.known_until_ms or now_ms + KNOWN_MS
         published = await self._context.publish.publish(
-            THIS_BROKER, topic.name, self._where.partition, batches, MAX_WAIT_S
+            THIS_BROKER, topic.name, self._target.partition, batches, MAX_WAIT_S
         )
         self._done(sent[: len(published.offsets)])
         if published.error is None:
@@ -141,7 +141,7 @@ class PartitionDelivery:
         instead, because they were acknowledged. Raises OttlaError.
         """
         if error.code == ErrorCode.INVALID_RECORD:
-            reused = await self._context.reused_ids.find(self._where, [value.batch], MAX_WAIT_S)
+            reused = await self._context.reused_ids.find(self._target, [value.batch], MAX_WAIT_S)
             if reused.index is not None:
                 name = DelayKey.parse(delivery.name)
                 await self._shard.call(RepartitionDelay(name, [await _rewritten(partial(with_new_id, name), value)]))
@@ -195,7 +195,7 @@ class PartitionDelivery:
             if 0 < delivery.known_until_ms < now_ms
         }
         since_ms = min(delivery.due_ms for delivery in in_doubt.values()) - SKEW_MAX_MS
-        appended = await self._context.earlier.find(self._where, since_ms, in_doubt)
+        appended = await self._context.earlier.find(self._target, since_ms, in_doubt)
         for delivery in in_doubt.values():
             delivery.known_until_ms = now_ms + KNOWN_MS
         delivered = [in_doubt[request] for request in appended]
@@ -224,11 +224,11 @@ class PartitionDelivery:
     async def _topic(self, value: DelayValue) -> TopicImage | None:
         """Return the topic, or None if it was deleted. Raises OttlaError when that is unknown."""
         metadata_view = self._context.metadata_view
-        if metadata_view.image.partition(value.topic_id, self._where.partition) is None:
+        if metadata_view.image.partition(value.topic_id, self._target.partition) is None:
             # This node's metadata may be older than that of the node that accepted the records.
             if not await metadata_view.catch_up():
                 raise NotCaughtUpError("no controller can confirm that their topic still exists")
-            if metadata_view.image.partition(value.topic_id, self._where.partition) is None:
+            if metadata_view.image.partition(value.topic_id, self._target.partition) is None:
                 return None
         return metadata_view.image.topic(value.topic_id)
 
@@ -246,7 +246,7 @@ class PartitionDelivery:
     def _mark_delivered(self, delivered: Sequence[PendingDelivery]) -> None:
         if delivered:
             names = [delivery.name for delivery in delivered]
-            self._shard.submit_event(FinishDelay(str(self._where), names))
+            self._shard.submit_event(FinishDelay(str(self._target), names))
 
     def _drop(self, first: PendingDelivery, reason: str) -> None:
         self._log_warning("delayed records dropped", reason)
@@ -254,7 +254,7 @@ class PartitionDelivery:
 
     def _log_warning(self, event: str, reason: str) -> None:
         self._context.lines.write(
-            logging.WARNING, event, topic=self._where.topic, partition=self._where.partition, reason=reason
+            logging.WARNING, event, topic=self._target.topic, partition=self._target.partition, reason=reason
         )
 
 

@@ -23,13 +23,13 @@ class DelayTarget(NamedTuple):
 class DelayKey(NamedTuple):
     """Identifies a stored batch."""
 
-    where: DelayTarget
+    target: DelayTarget
     request: int
     """The producer id in the batch (storage/producers/request_ids)."""
 
     def __str__(self) -> str:
         """Return the key in the log."""
-        return f"{self.where}/{self.request:016x}"
+        return f"{self.target}/{self.request:016x}"
 
     @classmethod
     def parse(cls, text: str) -> Self:

@@ -18,7 +18,7 @@ def with_new_id(name: DelayKey, value: DelayValue) -> tuple[DelayKey, DelayValue
     for record in decode_batches(value.batch):
         builder.append(record.timestamp_ms, record.key, record.value, record.headers)
     batch = builder.build(producer_id=request, producer_epoch=0, base_sequence=0)
-    return DelayKey(name.where, request), msgspec.structs.replace(value, batch=batch)
+    return DelayKey(name.target, request), msgspec.structs.replace(value, batch=batch)
 
 
 def regrouped(name: DelayKey, value: DelayValue, partitions: int) -> list[tuple[DelayKey, DelayValue]]:
@@ -26,7 +26,7 @@ def regrouped(name: DelayKey, value: DelayValue, partitions: int) -> list[tuple[
 
     Returns the original batch if nothing moves. Records without a key stay.
     """
-    topic, old_partition = name.where
+    topic, old_partition = name.target
     builders: dict[int, BatchBuilder] = {}
     for record in decode_batches(value.batch):
         new_partition = old_partition if record.key is None else partition_for_key(record.key, partitions)

@@ -22,7 +22,7 @@ class StoreDelay(NamedTuple):
     @property
     def key(self) -> str:
         """Return the key of the partition's delays."""
-        return str(self.name.where)
+        return str(self.name.target)
 
     def decide(
         self, machine: DelayStateMachine, pending_reply: PendingReply[None], now: Timestamps
@@ -45,7 +45,7 @@ class RepartitionDelay(NamedTuple):
     @property
     def key(self) -> str:
         """Return the key of the partition's delays."""
-        return str(self.name.where)
+        return str(self.name.target)
 
     def decide(
         self, _machine: DelayStateMachine, pending_reply: PendingReply[None], _now: Timestamps

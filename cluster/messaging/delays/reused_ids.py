@@ -52,9 +52,9 @@ class ReusedIds:
         self._partitions = partitions
         self._leaders = peers.register(FIND_REUSED_ID, self, PartitionLeaderLocator(metadata_view))
 
-    async def find(self, where: DelayTarget, batches: Sequence[bytes], timeout_s: float) -> ReusedId:
+    async def find(self, target: DelayTarget, batches: Sequence[bytes], timeout_s: float) -> ReusedId:
         """Ask the leader once. Raises OttlaError if it does not answer."""
-        return await self._leaders.call_target_once(FindReusedId(*where, batches), timeout_s)
+        return await self._leaders.call_target_once(FindReusedId(*target, batches), timeout_s)
 
     async def handle_rpc(self, query: FindReusedId) -> ReusedId:
         """Answer a query. Raises OttlaError if this node does not have the partition."""

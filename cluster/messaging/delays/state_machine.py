@@ -83,18 +83,18 @@ class DelayStateMachine:
                 due.append(delivery)
         return due
 
-    def delivered(self, where: str, names: Sequence[str], now: Timestamps) -> CoordinatorStep[DelayRecord]:
+    def delivered(self, partition_name: str, names: Sequence[str], now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Mark batches as finished in the log, and retry until that succeeds."""
         return CoordinatorStep(
             records=[DelayRecord(name, None) for name in names],
-            on_failure=partial(self._marking_failed, where, names, now.now_ms + MARK_RETRY_MS),
+            on_failure=partial(self._marking_failed, partition_name, names, now.now_ms + MARK_RETRY_MS),
         )
 
     def _marking_failed(
-        self, where: str, names: Sequence[str], retry_ms: int, _cause: OttlaError
+        self, partition_name: str, names: Sequence[str], retry_ms: int, _cause: OttlaError
     ) -> CoordinatorStep[DelayRecord]:
-        _, others = self._unmarked.get(where, (0, []))
-        self._unmarked[where] = retry_ms, [*others, *names]
+        _, others = self._unmarked.get(partition_name, (0, []))
+        self._unmarked[partition_name] = retry_ms, [*others, *names]
         return CoordinatorStep()
 
     # CoordinatorStateMachine and TracksOffsets.

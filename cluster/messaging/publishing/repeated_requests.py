@@ -31,14 +31,14 @@ async def check_repeat(partition: Partition, offset: int, sent: bytes) -> None:
         await check_same(stored, sent, partition.name)
 
 
-async def check_same(stored: Buffer, sent: Buffer, where: str) -> None:
+async def check_same(stored: Buffer, sent: Buffer, partition_name: str) -> None:
     """Raise InvalidRecordError when two batches differ in more than their timestamps.
 
     `sent` is not compressed. Timestamps and expiries may differ because the node sets them.
     """
     stored_header, sent_header = parse_header(stored), parse_header(sent)
     if stored_header.records_count != sent_header.records_count:
-        raise _reused(where)
+        raise _reused(partition_name)
     if stored_header.compression == Compression.NONE:
         stored_records = memoryview(stored)[HEADER_BYTES : stored_header.size]
         if stored_records == memoryview(sent)[HEADER_BYTES : sent_header.size]:
@@ -49,13 +49,13 @@ async def check_same(stored: Buffer, sent: Buffer, where: str) -> None:
     yield_budget = YieldBudget()
     for stored_record, sent_record in zip(records, decode_batch(sent), strict=True):
         if _content(stored_record) != _content(sent_record):
-            raise _reused(where)
+            raise _reused(partition_name)
         await yield_budget.pause()
 
 
-def _reused(where: str) -> InvalidRecordError:
+def _reused(partition_name: str) -> InvalidRecordError:
     return InvalidRecordError(
-        f"an earlier request with this id contained other records for {where}, and these were not stored: give each "
+        f"an earlier request with this id contained other records for {partition_name}, and these were not stored: give each "
         f"request its own id"
     )
 

@@ -292,14 +292,14 @@ def decode_restore_point(data: memoryview, url: str, point: RestorePoint) -> Sav
     return _replay(_decode(data, f"{url}/{point.key}", point), url, point)
 
 
-def _decode(data: memoryview, where: str, point: RestorePoint) -> _Content:
+def _decode(data: memoryview, label: str, point: RestorePoint) -> _Content:
     if not data or digest(data) != point.digest:
-        raise damaged(where, "its metadata")
-    formats.RESTORE_POINT.check(data[0], where)
+        raise damaged(label, "its metadata")
+    formats.RESTORE_POINT.check(data[0], label)
     try:
         return msgspec.msgpack.decode(data[1:], type=_Content)
     except msgspec.MsgspecError as error:
-        raise damaged(where, "its metadata") from error
+        raise damaged(label, "its metadata") from error
 
 
 def _replay(content: _Content, url: str, point: RestorePoint) -> SavedMetadata:

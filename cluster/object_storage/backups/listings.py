@@ -191,8 +191,8 @@ class Listings:
         async for window in chains.windows(RemoteLog(chains=(chain,)), chain.offsets):
             for place in window:
                 if not listed.has_chunk(place.entry):
-                    where = f"{chain.url}/{chain.folder}/{place.entry.name}"
-                    add_loss(losses, place.loss(MissingObjectError(f"{where} is missing or truncated")))
+                    object_url = f"{chain.url}/{chain.folder}/{place.entry.name}"
+                    add_loss(losses, place.loss(MissingObjectError(f"{object_url} is missing or truncated")))
                 elif place.entry.name in chains.guessed:
                     try:
                         await chains.read_chunk(place)

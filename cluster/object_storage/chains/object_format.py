@@ -152,31 +152,31 @@ def encode_object(
     return _named(entries, name), [manifest, *parts]
 
 
-def check_manifest(data: memoryview, name: ObjectName, where: str) -> None:
+def check_manifest(data: memoryview, name: ObjectName, label: str) -> None:
     """Raise DamagedObjectError unless this is the start of the object with that name."""
     if not data or digest(data) != name.digest:
-        raise damaged(where, "its manifest")
+        raise damaged(label, "its manifest")
 
 
-def decode_manifest(data: memoryview, name: ObjectName, where: str) -> list[ManifestEntry]:
+def decode_manifest(data: memoryview, name: ObjectName, label: str) -> list[ManifestEntry]:
     """Decode the start of an object. Raises DamagedObjectError, UnknownFormatError."""
-    check_manifest(data, name, where)
-    formats.MANIFEST.check(data[0], where)
+    check_manifest(data, name, label)
+    formats.MANIFEST.check(data[0], label)
     try:
         return _named(msgspec.msgpack.decode(data[1 + NONCE_BYTES :], type=list[ManifestEntry]), name)
     except msgspec.MsgspecError as error:
-        raise damaged(where, "its manifest") from error
+        raise damaged(label, "its manifest") from error
 
 
-def decode_chunk(data: memoryview, entry: ManifestEntry, where: str) -> Chunk:
+def decode_chunk(data: memoryview, entry: ManifestEntry, label: str) -> Chunk:
     """Decode a chunk. Raises DamagedObjectError."""
     part, size = f"the offsets {entry.base_offset} to {entry.end_offset - 1}", entry.end_byte - entry.start_byte
     if len(data) != entry.stored_bytes or crc32c(data) != entry.crc:
-        raise damaged(where, part)
+        raise damaged(label, part)
     try:
         aborted = msgspec.msgpack.decode(data[size:], type=list[AbortedTransaction])
     except msgspec.MsgspecError as error:
-        raise damaged(where, part) from error
+        raise damaged(label, part) from error
     return Chunk(
         entry.base_offset,
         entry.end_offset,
@@ -194,9 +194,9 @@ def digest(data: Buffer) -> str:
     return blake2b(data, digest_size=8).hexdigest()
 
 
-def damaged(where: str, part: str) -> DamagedObjectError:
+def damaged(label: str, part: str) -> DamagedObjectError:
     """Return the error for a part of an object."""
-    return DamagedObjectError(f"{where} is truncated or damaged in {part}")
+    return DamagedObjectError(f"{label} is truncated or damaged in {part}")
 
 
 def _named(entries: list[ManifestEntry], name: ObjectName) -> list[ManifestEntry]:

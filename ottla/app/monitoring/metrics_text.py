@@ -42,9 +42,9 @@ def metrics_text(report: AppReport) -> str:
 def _families(report: AppReport) -> Iterator[Family]:
     handlers = [(labels(group=counts.group, handler=counts.handler), counts) for counts in report.handlers]
     for name, kind, meaning, value in _HANDLER_METRICS:
-        samples = [Sample(where, int(value(counts))) for where, counts in handlers]
+        samples = [Sample(label_set, int(value(counts))) for label_set, counts in handlers]
         yield Family(f"ottla_app_{name}", kind, meaning, samples)
-    rows = [(where[1:-1], _durations(counts)) for where, counts in handlers]
+    rows = [(label_set[1:-1], _durations(counts)) for label_set, counts in handlers]
     yield histogram("ottla_app_process_duration_seconds", "How long calls of a handler take.", rows, LAST_BUCKET)
     lags = [
         Sample(labels(group=lag.group, topic=lag.topic, partition=lag.partition), lag.records) for lag in report.lags

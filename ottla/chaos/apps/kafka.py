@@ -96,8 +96,8 @@ class KafkaAppReader:
                 break
             if message.error():
                 raise ClientError(message.error().str())
-            where, headers = (message.topic(), message.partition(), message.offset()), tuple(message.headers() or ())
-            records.append(ConsumerRecord(*where, message.timestamp()[1], message.key(), message.value(), headers))
+            location, headers = (message.topic(), message.partition(), message.offset()), tuple(message.headers() or ())
+            records.append(ConsumerRecord(*location, message.timestamp()[1], message.key(), message.value(), headers))
         positions = self._consumer.position(self._partitions)
         return records, {TopicPartition(position.topic, position.partition): position.offset for position in positions}
 

@@ -144,7 +144,9 @@ class TopicResults:
 
         def unread() -> list[TopicPartition]:
             return [
-                where for where, end in ends.items() if max(self._reader.position(where), self._starts[where]) < end
+                topic_partition
+                for topic_partition, end in ends.items()
+                if max(self._reader.position(topic_partition), self._starts[topic_partition]) < end
             ]
 
         await wait_while(unread, timeout_s, self._recorder)

@@ -60,7 +60,11 @@ class SdkAppReader:
 
     async def committed(self, group: str, partitions: Sequence[TopicPartition]) -> dict[int, int]:
         offsets = await self._admin.group_offsets(group, partitions)
-        return {where.partition: commit.offset for where, commit in offsets.items() if commit is not None}
+        return {
+            topic_partition.partition: commit.offset
+            for topic_partition, commit in offsets.items()
+            if commit is not None
+        }
 
 
 @asynccontextmanager

@@ -189,7 +189,7 @@ class ServiceUnderTest:
             tasks.create_task(self._restart_ended_instances())
             self._topic_results = TopicResults(self._results, app.dead_letters, self._reader, recorder)
             await self._topic_results.skip_old(
-                [where for topic in self._result_topics for where in self._partitions[topic]]
+                [topic_partition for topic in self._result_topics for topic_partition in self._partitions[topic]]
             )
             tasks.create_task(self._topic_results.follow())
             if self._query is not None:

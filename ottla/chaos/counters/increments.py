@@ -28,12 +28,12 @@ class Increments:
         """Compare with the log at the end. A client has read each value before it sent the next, so none is unknown."""
         latest: dict[str, Increment] = {}
         for (partition, offset), increment in sorted(self.read | self.acknowledged | final_log):
-            where = f"request {increment.request_id} at offset {offset} of partition {partition}"
+            label = f"request {increment.request_id} at offset {offset} of partition {partition}"
             before = latest[increment.key].value if increment.key in latest else 0
             if increment in self.aborted:
-                yield f"{where} is stored, although it was ABORTED"
+                yield f"{label} is stored, although it was ABORTED"
             if increment.value != before + 1:
-                yield f"{where} has set the counter {increment.key} from {before} to {increment.value}"
+                yield f"{label} has set the counter {increment.key} from {before} to {increment.value}"
             latest[increment.key] = increment
         stored = {increment for _, increment in final_log}
         for _, increment in sorted((self.read | self.acknowledged) - final_log):

@@ -113,9 +113,9 @@ class RestoreCheck:
         An invariant checks that no such point is committed.
         """
         stores, url = self._source.cluster.stores, self._scenario.node_config[URL_KEY]
-        for where in stores.never_intact:
-            if RestorePoint.parse(where.removeprefix(f"{url}/")):
-                stores.objects.pop(where, None)
+        for object_url in stores.never_intact:
+            if RestorePoint.parse(object_url.removeprefix(f"{url}/")):
+                stores.objects.pop(object_url, None)
 
     async def _is_intact(self, admin: Admin, point: pb.RestorePoint) -> bool:
         problems = await admin.verify_restore_point(point.key)

@@ -140,7 +140,7 @@ def give_up(
     done = count - len(waiting)
     lines = [f"{counted(done, 'record')} of group {group} given up: see `ottla dead-letters list`"]
     if waiting:
-        topics = ", ".join(sorted({retry.where.topic for retry in waiting}))
+        topics = ", ".join(sorted({retry.topic_partition.topic for retry in waiting}))
         lines.append(
             f"{counted(len(waiting), 'record')} not given up yet. The request is stored, and a member of the group "
             f"carries it out when it reads {topics}. If no handler listens there any more, run one that raises "
@@ -158,13 +158,17 @@ async def _find(
     matching = [
         retry
         for retry in await retries.find()
-        if topic in ("", retry.where.topic) and partition in (-1, retry.where.partition)
+        if topic in ("", retry.topic_partition.topic) and partition in (-1, retry.topic_partition.partition)
     ]
     if not numbers:
         return matching
     named = [retry for number in numbers for retry in matching if retry.offset == number]
     for number in numbers:
-        places = [f"{retry.where.topic}-{retry.where.partition}" for retry in named if retry.offset == number]
+        places = [
+            f"{retry.topic_partition.topic}-{retry.topic_partition.partition}"
+            for retry in named
+            if retry.offset == number
+        ]
         if not places:
             raise RetryNotFoundError(f"no key waits for a retry of record {number}; `ottla retries list` shows them")
         if len(places) > 1:

@@ -55,8 +55,8 @@ def facts(retry: PendingRetry, record: Record | None = None) -> dict[str, Any]:
     tries = retry.tries
     fields = {
         "number": retry.offset,
-        "topic": retry.where.topic,
-        "partition": retry.where.partition,
+        "topic": retry.topic_partition.topic,
+        "partition": retry.topic_partition.partition,
         "offset": retry.offset,
         "key": plain(retry.key),
         "attempts": tries.calls,
@@ -73,7 +73,7 @@ def facts(retry: PendingRetry, record: Record | None = None) -> dict[str, Any]:
 
 
 def _partition(retry: PendingRetry) -> str:
-    return f"{retry.where.topic}-{retry.where.partition}"
+    return f"{retry.topic_partition.topic}-{retry.topic_partition.partition}"
 
 
 def _next(retry: PendingRetry, now_ms: int) -> str:

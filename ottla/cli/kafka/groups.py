@@ -148,7 +148,7 @@ def _show(facts: Any, args: argparse.Namespace) -> None:
             [
                 (
                     facts.group_id,
-                    *partition.where,
+                    *partition.topic_partition,
                     partition.committed if partition.committed >= 0 else "-",
                     partition.end if partition.end >= 0 else "-",
                     "-" if partition.lag is None else partition.lag,
@@ -211,7 +211,10 @@ async def _delete_offsets(listeners: str, args: argparse.Namespace) -> int:
         outcome = await admin.delete_group_offsets(args.group[0], partitions)
     _columns(
         ("TOPIC", "PARTITION", "STATUS"),
-        [(*where, f"Error: {error}" if error else "Successful") for where, error in outcome.items()],
+        [
+            (*topic_partition, f"Error: {error}" if error else "Successful")
+            for topic_partition, error in outcome.items()
+        ],
     )
     return any(outcome.values())
 
@@ -243,7 +246,8 @@ def _reset(args: argparse.Namespace, request: Any) -> None:
         echo("WARN: No action will be performed as the --execute option is missing.", err=True)
     echo("")
     _columns(
-        ("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"), [(move.group_id, *move.where, move.after) for move in moves]
+        ("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"),
+        [(move.group_id, *move.topic_partition, move.after) for move in moves],
     )
 
 

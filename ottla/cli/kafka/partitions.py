@@ -102,14 +102,17 @@ def kafka_leader_election(context: typer.Context) -> None:
         done, needless = [], []
         failed = 0
         for election in elections:
-            where = election.topic, election.partition
+            topic_partition = election.topic, election.partition
             if not election.HasField("error"):
-                done.append(where)
+                done.append(topic_partition)
             elif int(election.error.code) == ErrorCode.ELECTION_NOT_NEEDED:
-                needless.append(where)
+                needless.append(topic_partition)
             else:
                 failed += 1
-                echo(f"Error completing leader election for {named([where])}: {election.error.message}", err=True)
+                echo(
+                    f"Error completing leader election for {named([topic_partition])}: {election.error.message}",
+                    err=True,
+                )
         if done:
             echo(ELECTED.format(args.election_type) + named(done))
         if needless and partitions:

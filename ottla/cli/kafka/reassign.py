@@ -101,7 +101,7 @@ async def _execute(admin: Any, args: argparse.Namespace) -> int:
 
     moves = _target_replicas(args)
     current = await _replicas(admin, {topic for topic, _ in moves})
-    before = {where: current[where] for where in moves if where in current}
+    before = {topic_partition: current[topic_partition] for topic_partition in moves if topic_partition in current}
     echo(f"Current partition replica assignment\n\n{_as_file(before)}\n")
     echo("Save this to use as the --reassignment-json-file option during rollback")
     if args.throttle is not None:
@@ -125,15 +125,15 @@ async def _verify(admin: Any, args: argparse.Namespace) -> int:
     under_way = {(move.topic, move.partition) for move in await admin.reassignments()}
     current = await _replicas(admin, {topic for topic, _ in moves})
     echo("Status of partition reassignment:")
-    for where, replicas in moves.items():
-        if where in under_way:
-            status = f"Reassignment of partition {named([where])} is still in progress."
-        elif current.get(where) == replicas:
-            status = f"Reassignment of partition {named([where])} is completed."
+    for topic_partition, replicas in moves.items():
+        if topic_partition in under_way:
+            status = f"Reassignment of partition {named([topic_partition])} is still in progress."
+        elif current.get(topic_partition) == replicas:
+            status = f"Reassignment of partition {named([topic_partition])} is completed."
         else:
             status = (
-                f"There is no active reassignment of partition {named([where])}, but replica set is "
-                f"{_listed(current.get(where, []))} rather than {_listed(replicas)}."
+                f"There is no active reassignment of partition {named([topic_partition])}, but replica set is "
+                f"{_listed(current.get(topic_partition, []))} rather than {_listed(replicas)}."
             )
         echo(status)
     if not under_way and not args.preserve_throttles:
@@ -165,7 +165,7 @@ async def _list(admin: Any, _: argparse.Namespace) -> int:
 
 async def _cancel(admin: Any, args: argparse.Namespace) -> int:
     under_way = {(move.topic, move.partition) for move in await admin.reassignments()}
-    chosen = [where for where in _target_replicas(args) if where in under_way]
+    chosen = [topic_partition for topic_partition in _target_replicas(args) if topic_partition in under_way]
     if not chosen:
         echo("None of the specified partition reassignments are active.")
         return 0
@@ -196,8 +196,10 @@ async def _generate(admin: Any, args: argparse.Namespace) -> int:
         return 1
     first = random.randrange(len(turns))
     proposed = {
-        where: [next(turns[(first + number + index) % len(turns)]) for index in range(len(current[where]))]
-        for number, where in enumerate(sorted(current))
+        topic_partition: [
+            next(turns[(first + number + index) % len(turns)]) for index in range(len(current[topic_partition]))
+        ]
+        for number, topic_partition in enumerate(sorted(current))
     }
     echo(f"Current partition replica assignment\n{_as_file(current)}\n")
     echo(f"Proposed partition reassignment configuration\n{_as_file(proposed)}")

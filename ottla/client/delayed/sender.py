@@ -205,9 +205,9 @@ class DelayedSender:
                     f"it may have been stored"
                 ) from cause
             await asyncio.sleep(RETRY_S)
-        for (_, batch), where in zip(together, response.records, strict=True):
-            batch.partition = where.partition
-            batch.acknowledged(where.offset, -1)
+        for (_, batch), published in zip(together, response.records, strict=True):
+            batch.partition = published.partition
+            batch.acknowledged(published.offset, -1)
             self._forget(batch)
 
 

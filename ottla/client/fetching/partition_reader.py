@@ -78,7 +78,7 @@ class ReadPosition(msgspec.Struct):
 class _Chunk(msgspec.Struct):
     """Received batches that were not returned yet."""
 
-    where: TopicPartition
+    topic_partition: TopicPartition
     link: FetchLink
     subscription_id: int
     size: int
@@ -136,19 +136,19 @@ class PartitionReader:
             self._unsubscribe(gone, self.positions.pop(gone))
             self._errors.pop(gone, None)
             self.uncommitted.note_unassigned(gone)
-        for where in partitions:
-            if where not in self.positions:
-                self.positions[where] = self._read_position(start)
+        for topic_partition in partitions:
+            if topic_partition not in self.positions:
+                self.positions[topic_partition] = self._read_position(start)
         self._needs_subscription.set()
 
-    def seek(self, where: TopicPartition, start: Start) -> None:
+    def seek(self, topic_partition: TopicPartition, start: Start) -> None:
         """Continue a partition at another position."""
-        position = self.assigned(where)
-        self._unsubscribe(where, position)
-        self._errors.pop(where, None)
+        position = self.assigned(topic_partition)
+        self._unsubscribe(topic_partition, position)
+        self._errors.pop(topic_partition, None)
         paused = position.paused
-        self.positions[where] = self._read_position(start)
-        self.positions[where].paused = paused
+        self.positions[topic_partition] = self._read_position(start)
+        self.positions[topic_partition].paused = paused
         self.uncommitted.is_rewound = False
         self._needs_subscription.set()
 
@@ -159,27 +159,27 @@ class PartitionReader:
             to_committed: Ask the group, because they may be committed by now.
         """
         former, self.uncommitted = self.uncommitted, UncommittedRecords()
-        for where, offsets in former.offsets.items():
-            self.seek(where, "committed" if to_committed else offsets.start)
+        for topic_partition, offsets in former.offsets.items():
+            self.seek(topic_partition, "committed" if to_committed else offsets.start)
         self.uncommitted.is_rewound = bool(former.offsets or former.lost_partition or former.is_rewound)
 
-    def pause(self, where: TopicPartition) -> None:
+    def pause(self, topic_partition: TopicPartition) -> None:
         """Return no records of a partition. Received ones stay until other partitions need their memory."""
-        self.assigned(where).paused = True
+        self.assigned(topic_partition).paused = True
         self.arrived.set()
 
-    def resume(self, where: TopicPartition) -> None:
+    def resume(self, topic_partition: TopicPartition) -> None:
         """Return records of the partition again."""
-        self.assigned(where).paused = False
+        self.assigned(topic_partition).paused = False
         self.arrived.set()
         self._needs_subscription.set()
 
-    def assigned(self, where: TopicPartition) -> ReadPosition:
+    def assigned(self, topic_partition: TopicPartition) -> ReadPosition:
         """Return the position of an assigned partition. Raises ClientError for others."""
-        position = self.positions.get(where)
+        position = self.positions.get(topic_partition)
         if position is None:
             raise ClientError(
-                f"{where.topic}-{where.partition} is not assigned to this consumer; call assign or subscribe first"
+                f"{topic_partition.topic}-{topic_partition.partition} is not assigned to this consumer; call assign or subscribe first"
             )
         return position
 
@@ -200,7 +200,7 @@ class PartitionReader:
         paused: list[_Chunk] = []
         while self._chunks and left > 0:
             chunk = self._chunks[0]
-            position = self.positions.get(chunk.where)
+            position = self.positions.get(chunk.topic_partition)
             if position is None or position.subscription_id != chunk.subscription_id:
                 self._consumed(self._chunks.popleft())
                 continue
@@ -209,8 +209,8 @@ class PartitionReader:
                 continue
             if records := self._take_from_chunk(chunk, position, left):
                 left -= len(records)
-                self.uncommitted.note_returned(chunk.where, records[0].offset, records[-1].offset)
-                by_partition.append((chunk.where, records))
+                self.uncommitted.note_returned(chunk.topic_partition, records[0].offset, records[-1].offset)
+                by_partition.append((chunk.topic_partition, records))
             if self._chunks and self._chunks[0] is chunk:
                 # There are enough records, or the next one waits for its value.
                 break
@@ -230,7 +230,7 @@ class PartitionReader:
                 if record.offset < position.next_offset:
                     continue
                 if record.headers and has_claim_check(record):
-                    resolved = self._with_value(chunk.where.topic, record)
+                    resolved = self._with_value(chunk.topic_partition.topic, record)
                     if resolved is None:
                         chunk.decoded, position.next_offset = (record,), record.offset
                         return records
@@ -238,11 +238,11 @@ class PartitionReader:
                 records.append(record)
         except ClaimCheckError as error:
             position.next_offset = record.offset
-            self._unreadable(chunk.where, position, range(record.offset, record.offset + 1), error)
+            self._unreadable(chunk.topic_partition, position, range(record.offset, record.offset + 1), error)
         except UnreadableBatchError as error:
             if records:
                 position.next_offset = records[-1].offset + 1
-            self._unreadable(chunk.where, position, range(error.first_offset, error.next_offset), error)
+            self._unreadable(chunk.topic_partition, position, range(error.first_offset, error.next_offset), error)
         else:
             position.next_offset = max(position.next_offset, chunk.next_offset)
         self._consumed(self._chunks.popleft())
@@ -263,32 +263,36 @@ class PartitionReader:
 
         The partitions of a broker share one buffer. If one of them waits for records, the paused ones are dropped.
         """
-        supplied = {chunk.where for chunk in self._chunks}
+        supplied = {chunk.topic_partition for chunk in self._chunks}
         needed = {
-            position.link for where, position in self.positions.items() if not position.paused and where not in supplied
+            position.link
+            for topic_partition, position in self.positions.items()
+            if not position.paused and topic_partition not in supplied
         }
         for chunk in reversed(chunks):
             if chunk.link in needed:
-                self._unsubscribe(chunk.where, self.positions[chunk.where])
+                self._unsubscribe(chunk.topic_partition, self.positions[chunk.topic_partition])
                 self._consumed(chunk)
             else:
                 self._chunks.appendleft(chunk)
 
-    def _unreadable(self, where: TopicPartition, position: ReadPosition, offsets: range, error: Exception) -> None:
+    def _unreadable(
+        self, topic_partition: TopicPartition, position: ReadPosition, offsets: range, error: Exception
+    ) -> None:
         """Report undecodable records. Other partitions continue; this one retries the same position until `seek`."""
-        self._unsubscribe(where, position)
+        self._unsubscribe(topic_partition, position)
         self._needs_subscription.set()
         offset = max(offsets.start, position.next_offset)
-        self.fail(UnreadableRecordsError(*where, offset, offsets.stop, str(error)), where)
+        self.fail(UnreadableRecordsError(*topic_partition, offset, offsets.stop, str(error)), topic_partition)
 
     def raise_error(self) -> None:
         """Raise a pending error once."""
         if self._errors:
             raise self._errors.pop(next(iter(self._errors)))
 
-    def fail(self, error: Exception, where: TopicPartition | None = None) -> None:
-        """Let a poll raise this error. One about the position in partition `where` ends with that position."""
-        self._errors[where] = error
+    def fail(self, error: Exception, topic_partition: TopicPartition | None = None) -> None:
+        """Let a poll raise this error. One about the position in partition `topic_partition` ends with that position."""
+        self._errors[topic_partition] = error
         self.arrived.set()
 
     async def run_subscriptions(self) -> None:
@@ -298,21 +302,23 @@ class PartitionReader:
             await self._needs_subscription.wait()
             self._needs_subscription.clear()
             lost = [
-                where for where, position in self.positions.items() if position.link is None and not position.paused
+                topic_partition
+                for topic_partition, position in self.positions.items()
+                if position.link is None and not position.paused
             ]
             if not lost:
                 pause_s = REFRESH_PAUSE_S
                 continue
             try:
-                await self._view.refresh(sorted({where.topic for where in lost}))
+                await self._view.refresh(sorted({topic_partition.topic for topic_partition in lost}))
                 await self._look_up(lost)
             except (NoBrokerError, AuthenticationError, grpc.aio.AioRpcError) as error:
                 if isinstance(error, AuthenticationError):
                     self.fail(error)
                 self.last_error = error
                 self._needs_subscription.set()
-            for where in lost:
-                self._subscribe(where)
+            for topic_partition in lost:
+                self._subscribe(topic_partition)
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
             pause_s = min(pause_s * 1.5, REFRESH_PAUSE_MAX_S)
 
@@ -338,9 +344,12 @@ class PartitionReader:
             self._leave_former_leaders()
 
     def _leave_former_leaders(self) -> None:
-        for where, position in self.positions.items():
-            if position.link is not None and self._view.leader(*where).node_id not in (-1, position.link.node_id):
-                self._unsubscribe(where, position)
+        for topic_partition, position in self.positions.items():
+            if position.link is not None and self._view.leader(*topic_partition).node_id not in (
+                -1,
+                position.link.node_id,
+            ):
+                self._unsubscribe(topic_partition, position)
                 self._needs_subscription.set()
 
     @staticmethod
@@ -355,32 +364,36 @@ class PartitionReader:
         chunk.link.give_back(chunk.size)
 
     def _fetched(self, link: FetchLink, update: pb.PartitionFetched, size: int) -> None:
-        where = TopicPartition(update.topic, update.partition)
-        position = self.positions.get(where)
+        topic_partition = TopicPartition(update.topic, update.partition)
+        position = self.positions.get(topic_partition)
         if position is None or position.subscription_id != update.subscription_id:
             link.give_back(size)
             return
         if update.HasField("error"):
-            self._failed(where, position, BrokerError(update.error))
+            self._failed(topic_partition, position, BrokerError(update.error))
             return
         ends_at_stable = self.isolation_level == "read_committed" and update.HasField("last_stable_offset")
         position.end_offset = update.last_stable_offset if ends_at_stable else update.high_watermark
         if size:
             if self.returns_placeholders:
-                records = decode_with_placeholders(update.batches, f"{where.topic}-{where.partition}")
+                records = decode_with_placeholders(
+                    update.batches, f"{topic_partition.topic}-{topic_partition.partition}"
+                )
             else:
                 records = decode_batches(update.batches)
-            self._chunks.append(_Chunk(where, link, update.subscription_id, size, records, update.next_offset))
+            self._chunks.append(
+                _Chunk(topic_partition, link, update.subscription_id, size, records, update.next_offset)
+            )
             self.arrived.set()
 
-    def _failed(self, where: TopicPartition, position: ReadPosition, error: BrokerError) -> None:
+    def _failed(self, topic_partition: TopicPartition, position: ReadPosition, error: BrokerError) -> None:
         position.end_subscription()
         if position.paused:
             # The subscription after `resume` gets the error again if it still applies.
             return
         if error.code == ErrorCode.OFFSET_OUT_OF_RANGE:
             if self._reset == "error":
-                self.fail(error, where)
+                self.fail(error, topic_partition)
                 return
             position.next_offset, position.spec = -1, OffsetSpec(self._reset)
         elif not error.retriable:
@@ -388,9 +401,11 @@ class PartitionReader:
         elif error.code == ErrorCode.KAFKA_STORAGE_ERROR:
             # A missing or damaged object is retried like an outage, but needs an operator.
             self.last_error = error
-            reason = ClientError(f"offset {position.next_offset} of {where.topic}-{where.partition}: {error}")
+            reason = ClientError(
+                f"offset {position.next_offset} of {topic_partition.topic}-{topic_partition.partition}: {error}"
+            )
             self._storage_outage.on_failure(reason, asyncio.get_running_loop().time())
-        self._view.learn(*where, error)
+        self._view.learn(*topic_partition, error)
         self._needs_subscription.set()
 
     def _broken(self, link: FetchLink, error: Exception) -> None:
@@ -402,24 +417,24 @@ class PartitionReader:
                 position.end_subscription()
         self._needs_subscription.set()
 
-    def _unsubscribe(self, where: TopicPartition, position: ReadPosition) -> None:
+    def _unsubscribe(self, topic_partition: TopicPartition, position: ReadPosition) -> None:
         if position.link is not None:
-            position.link.unsubscribe(*where)
+            position.link.unsubscribe(*topic_partition)
             position.end_subscription()
 
     async def _look_up(self, lost: Iterable[TopicPartition]) -> None:
         unknown = {
-            where: position
-            for where in lost
-            if (position := self.positions.get(where)) is not None and position.next_offset < 0
+            topic_partition: position
+            for topic_partition in lost
+            if (position := self.positions.get(topic_partition)) is not None and position.next_offset < 0
         }
         try:
             await self._look_up_committed(
-                {where: position for where, position in unknown.items() if position.committed}
+                {topic_partition: position for topic_partition, position in unknown.items() if position.committed}
             )
             queries: dict[tuple[str, int], OffsetSpec | int] = {
-                where: position.spec
-                for where, position in unknown.items()
+                topic_partition: position.spec
+                for topic_partition, position in unknown.items()
                 if position.next_offset < 0 and position.spec is not None
             }
             offsets = await find_offsets(self._view, queries, self.isolation_level) if queries else {}
@@ -437,33 +452,33 @@ class PartitionReader:
     async def _look_up_committed(self, unknown: Mapping[TopicPartition, ReadPosition]) -> None:
         if not unknown:
             return
-        for where, committed in (await self._committed(unknown)).items():
-            position = unknown[where]
+        for topic_partition, committed in (await self._committed(unknown)).items():
+            position = unknown[topic_partition]
             position.committed = False
             if committed is not None:
                 position.next_offset = committed.offset
             elif self._reset != "error":
                 position.spec = OffsetSpec(self._reset)
-            elif self.positions.get(where) is position:
+            elif self.positions.get(topic_partition) is position:
                 self.fail(
                     NoOffsetError(
-                        f"the group has no committed offset for {where.topic}-{where.partition}, auto_offset_reset is "
+                        f"the group has no committed offset for {topic_partition.topic}-{topic_partition.partition}, auto_offset_reset is "
                         f"'error': call seek, commit an offset, or use 'earliest' or 'latest'"
                     ),
-                    where,
+                    topic_partition,
                 )
 
-    def _subscribe(self, where: TopicPartition) -> None:
-        position = self.positions.get(where)
+    def _subscribe(self, topic_partition: TopicPartition) -> None:
+        position = self.positions.get(topic_partition)
         if position is None or position.link is not None or position.paused:
             return
         if position.next_offset < 0 and position.spec is None and not position.committed:
             # There is no start position; the next poll raises an error.
             return
-        refusal = self._view.errors.get(where.topic)
+        refusal = self._view.errors.get(topic_partition.topic)
         if refusal is not None and refusal.code in DENIALS:
             self.fail(refusal)
-        leader = self._view.leader(*where)
+        leader = self._view.leader(*topic_partition)
         if leader.node_id < 0 or position.next_offset < 0 or leader.node_id not in self._view.addresses:
             self._needs_subscription.set()
             return
@@ -481,7 +496,7 @@ class PartitionReader:
             self._links[leader.node_id] = link
             self._background.spawn(link.run_fetch_stream())
         self._subscriptions += 1
-        link.subscribe(*where, position.next_offset, leader.epoch, self._subscriptions)
+        link.subscribe(*topic_partition, position.next_offset, leader.epoch, self._subscriptions)
         position.link, position.subscription_id = link, self._subscriptions
         if self._chunks:
             # Paused partitions may fill the buffer of this broker. The next poll drops their records.

@@ -11,14 +11,14 @@ from ottla.records.stream import end_offset
 from ottla.v1 import log_pb2 as pb
 
 
-async def fetch_once(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> list[Record]:
+async def fetch_once(view: ClusterView, topic_partition: TopicPartition, offset: int, max_bytes: int) -> list[Record]:
     """Return records from an offset on, up to `max_bytes` but at least one batch; none at the end. A batch that
     cannot be decoded yields its placeholder.
 
     Raises BrokerError, or NoBrokerError if the leader does not respond for some seconds.
     """
-    while batches := (await fetch_batches(view, where, offset, max_bytes, "read_committed")).batches:
-        decoded = decode_with_placeholders(batches, f"{where.topic}-{where.partition}")
+    while batches := (await fetch_batches(view, topic_partition, offset, max_bytes, "read_committed")).batches:
+        decoded = decode_with_placeholders(batches, f"{topic_partition.topic}-{topic_partition.partition}")
         if records := [record for record in decoded if record.offset >= offset]:
             return records
         # Markers and aborted records are not the end of the log.
@@ -27,23 +27,25 @@ async def fetch_once(view: ClusterView, where: TopicPartition, offset: int, max_
 
 
 async def fetch_batches(
-    view: ClusterView, where: TopicPartition, offset: int, max_bytes: int, isolation_level: IsolationLevel
+    view: ClusterView, topic_partition: TopicPartition, offset: int, max_bytes: int, isolation_level: IsolationLevel
 ) -> pb.PartitionFetched:
     """Like `fetch_once`, but return the leader's answer without decoding its batches."""
     return await retry_while_unavailable(
-        view, [where.topic], lambda: _fetch(view, where, offset, max_bytes, isolation_level)
+        view, [topic_partition.topic], lambda: _fetch(view, topic_partition, offset, max_bytes, isolation_level)
     )
 
 
 async def _fetch(
-    view: ClusterView, where: TopicPartition, offset: int, max_bytes: int, isolation_level: IsolationLevel
+    view: ClusterView, topic_partition: TopicPartition, offset: int, max_bytes: int, isolation_level: IsolationLevel
 ) -> pb.PartitionFetched:
-    leader = view.leader(*where)
+    leader = view.leader(*topic_partition)
     if leader.node_id < 0:
-        raise view.errors.get(where.topic) or NoBrokerError(
-            f"{where.topic}-{where.partition} has no leader at the moment"
+        raise view.errors.get(topic_partition.topic) or NoBrokerError(
+            f"{topic_partition.topic}-{topic_partition.partition} has no leader at the moment"
         )
-    partition = pb.FetchPartition(topic=where.topic, partition=where.partition, offset=offset, max_bytes=max_bytes)
+    partition = pb.FetchPartition(
+        topic=topic_partition.topic, partition=topic_partition.partition, offset=offset, max_bytes=max_bytes
+    )
     request = pb.FetchRequest(
         partitions=[partition], max_bytes=max_bytes, isolation_level=ISOLATION_LEVELS[isolation_level]
     )

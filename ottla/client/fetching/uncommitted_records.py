@@ -13,19 +13,19 @@ class UncommittedRecords:
         self.is_rewound = False
         """Whether the program has neither polled nor sought since an abort, so that its records will come again."""
 
-    def note_returned(self, where: TopicPartition, first_offset: int, last_offset: int) -> None:
+    def note_returned(self, topic_partition: TopicPartition, first_offset: int, last_offset: int) -> None:
         """Add records that the program has got."""
-        earlier = self.offsets.get(where)
+        earlier = self.offsets.get(topic_partition)
         start = first_offset if earlier is None else min(earlier.start, first_offset)
-        self.offsets[where] = range(start, last_offset + 1)
+        self.offsets[topic_partition] = range(start, last_offset + 1)
 
-    def note_committed(self, where: TopicPartition, offset: int) -> None:
+    def note_committed(self, topic_partition: TopicPartition, offset: int) -> None:
         """Forget the records before an offset."""
-        returned = self.offsets.pop(where, None)
+        returned = self.offsets.pop(topic_partition, None)
         if returned is not None and offset < returned.stop:
-            self.offsets[where] = range(offset, returned.stop)
+            self.offsets[topic_partition] = range(offset, returned.stop)
 
-    def note_unassigned(self, where: TopicPartition) -> None:
+    def note_unassigned(self, topic_partition: TopicPartition) -> None:
         """Forget a partition whose position the consumer can no longer commit."""
-        if self.offsets.pop(where, None) is not None:
-            self.lost_partition = where
+        if self.offsets.pop(topic_partition, None) is not None:
+            self.lost_partition = topic_partition

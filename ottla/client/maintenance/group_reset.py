@@ -78,18 +78,18 @@ async def _known(
         if position.leader < 0:
             state = "has no leader at the moment" if position.exists else "does not exist"
             raise OffsetResetError(
-                f"{position.where.topic}-{position.where.partition} {state}; choose others with --topic (group "
+                f"{position.topic_partition.topic}-{position.topic_partition.partition} {state}; choose others with --topic (group "
                 f"{group_id})"
             )
     by_time = {}
     if time_ms >= 0 and selected:
         by_time = await admin.offsets(dict.fromkeys(selected, time_ms))
     return {
-        position.where: Known(
+        position.topic_partition: Known(
             position.committed,
             position.start,
             position.end,
-            by_time[position.where].offset if position.where in by_time else -1,
+            by_time[position.topic_partition].offset if position.topic_partition in by_time else -1,
         )
         for position in positions
     }

@@ -39,10 +39,10 @@ def moves_off(
             elif gone not in registered and len(replicas) > 1:
                 replicas.remove(gone)
             else:
-                where = " on a host without a replica" if hosts.surplus(registered) else ""
+                label = " on a host without a replica" if hosts.surplus(registered) else ""
                 raise TooFewBrokersError(
                     f"{partition.topic}-{partition.partition} has replicas on {','.join(map(str, partition.replicas))} "
-                    f"and there is no other live broker{where} for the one on node {gone}; start a node first, or "
+                    f"and there is no other live broker{label} for the one on node {gone}; start a node first, or "
                     f"reduce the replicas with --replication-factor"
                 )
         moves[partition.topic, partition.partition] = replicas

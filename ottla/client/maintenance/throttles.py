@@ -21,7 +21,7 @@ async def throttle(admin: Admin, current: Replicas, moves: Replicas, rate: int) 
         get = {number: set(ids) - set(have[number]) for number, ids in targets.items()}
         values = dict(zip(REPLICAS, (_listed(have), _listed(get)), strict=True))
         await admin.alter_topic_configs(topic, set_=values)
-    brokers = {broker for where, ids in moves.items() for broker in (*ids, *current.get(where, ()))}
+    brokers = {broker for topic_partition, ids in moves.items() for broker in (*ids, *current.get(topic_partition, ()))}
     for broker in sorted(brokers):
         await admin.alter_configs(_broker(broker), set_=dict.fromkeys(RATES, str(rate)))
 

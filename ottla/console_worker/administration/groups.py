@@ -133,8 +133,8 @@ def _member(member: MemberFacts) -> GroupMemberView:
 def _positions(group: GroupFacts) -> list[GroupPosition]:
     return [
         GroupPosition(
-            topic=partition.where.topic,
-            partition=partition.where.partition,
+            topic=partition.topic_partition.topic,
+            partition=partition.topic_partition.partition,
             committed_offset=_known(partition.committed),
             log_start_offset=_known(partition.start),
             high_watermark=_known(partition.end),

@@ -82,7 +82,7 @@ class OffsetOperations:
         return PlannedOffsets(
             request.group,
             [
-                PlannedOffset(*move.where, move.after, move.before if move.before >= 0 else None, move.note)
+                PlannedOffset(*move.topic_partition, move.after, move.before if move.before >= 0 else None, move.note)
                 for move in moves
             ],
         )
@@ -95,7 +95,7 @@ class OffsetOperations:
             await require_inactive(admin, request.group)
             moves = await plan_reset(admin, request.group, ResetTarget(Scenario.FILE, {}, offsets=offsets))
             if moves:
-                await admin.alter_group_offsets(request.group, {move.where: move.after for move in moves})
+                await admin.alter_group_offsets(request.group, {move.topic_partition: move.after for move in moves})
         return ChangeResult(len(moves))
 
     @route("DELETE", "/groups/{group}/offsets/{topic}")

@@ -53,7 +53,9 @@ class ReplicaOperations:
         leaving = [] if request.move_off is None else [request.move_off]
         async with Admin(self._bootstrap) as admin:
             moves = await plan_moves(admin, request.topic, leaving, request.replication_factor)
-        return PartitionMoves(request.topic, [PartitionMove(where[1], replicas) for where, replicas in moves.items()])
+        return PartitionMoves(
+            request.topic, [PartitionMove(topic_partition[1], replicas) for topic_partition, replicas in moves.items()]
+        )
 
     @route("POST", "/topics/{topic}/reassignments")
     async def start_reassignment(self, _caller: Caller, request: PartitionMoves) -> ChangeResult:

@@ -52,7 +52,10 @@ class DeadLetterOperations:
             groups = await topics.list_handler_groups(access.admin)
             logs = {group: log for group in groups if (log := topics.dead_letter_topic(group))}
             summaries, coverage = await self._summaries.read_new_records(access, list(logs.values()))
-        waiting = {where.topic: _with_status(summary.index.entries()) for where, summary in summaries.items()}
+        waiting = {
+            topic_partition.topic: _with_status(summary.index.entries())
+            for topic_partition, summary in summaries.items()
+        }
         return DeadLetterOverview(
             [_summarize(group, waiting[log.name]) for group, log in logs.items() if waiting.get(log.name)], coverage
         )

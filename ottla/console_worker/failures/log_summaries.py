@@ -122,9 +122,13 @@ class LogSummaries(Generic[SummaryT]):
             for number, leader in enumerate(topic.leaders)
         }
         coverage.problems += [
-            f"{where.topic}-{where.partition} has no leader" for where, leader in leaders.items() if leader < 0
+            f"{topic_partition.topic}-{topic_partition.partition} has no leader"
+            for topic_partition, leader in leaders.items()
+            if leader < 0
         ]
-        starts, ends = await bounds(access.admin, [where for where, leader in leaders.items() if leader >= 0])
+        starts, ends = await bounds(
+            access.admin, [topic_partition for topic_partition, leader in leaders.items() if leader >= 0]
+        )
         deadline_s = asyncio.get_running_loop().time() + READ_S
         readable: dict[TopicPartition, SummaryT] = {}
         for topic in topics:
@@ -139,8 +143,8 @@ class LogSummaries(Generic[SummaryT]):
                 coverage.problems.append(f"{topic.name}: {error}")
             else:
                 readable |= summaries
-        for where, summary in readable.items():
-            left = max(ends[where] - summary.read_to, 0)
+        for topic_partition, summary in readable.items():
+            left = max(ends[topic_partition] - summary.read_to, 0)
             is_full = len(summary) >= LOG_RECORDS_MAX
             coverage.unread += 0 if is_full else left
             coverage.skipped += summary.first - summary.log_start + (left if is_full else 0)
@@ -152,12 +156,12 @@ class LogSummaries(Generic[SummaryT]):
     ) -> dict[TopicPartition, SummaryT]:
         summaries = {}
         for number in range(len(topic.leaders)):
-            where, key = TopicPartition(topic.name, number), (topic.topic_id, number)
-            if where in starts and starts[where] < ends[where]:
+            topic_partition, key = TopicPartition(topic.name, number), (topic.topic_id, number)
+            if topic_partition in starts and starts[topic_partition] < ends[topic_partition]:
                 summary = self._cache.pop(key, None)
-                if summary is None or not summary.is_valid_for(starts[where], ends[where]):
-                    summary = self._kind(starts[where], ends[where])
-                summaries[where] = self._cache[key] = summary
+                if summary is None or not summary.is_valid_for(starts[topic_partition], ends[topic_partition]):
+                    summary = self._kind(starts[topic_partition], ends[topic_partition])
+                summaries[topic_partition] = self._cache[key] = summary
         return summaries
 
     def _forget_oldest(self, needed: int) -> None:
@@ -173,18 +177,18 @@ async def _read_topic(
     logs: Logs, summaries: Mapping[TopicPartition, LogSummary], ends: Mapping[TopicPartition, int], deadline_s: float
 ) -> None:
     loop = asyncio.get_running_loop()
-    for where in list(summaries)[:1]:
+    for topic_partition in list(summaries)[:1]:
         # This fetch checks the caller's right, even if all records were read for somebody else.
-        await logs.read(*where, ends[where], 1)
+        await logs.read(*topic_partition, ends[topic_partition], 1)
     has_read = False
-    for where, summary in summaries.items():
-        while summary.read_to < ends[where] and len(summary) < LOG_RECORDS_MAX:
+    for topic_partition, summary in summaries.items():
+        while summary.read_to < ends[topic_partition] and len(summary) < LOG_RECORDS_MAX:
             # On a slow node, the check of the right may have used up the time. Each request must still make progress.
             if has_read and loop.time() >= deadline_s:
                 return
             has_read = True
             try:
-                records = await logs.read(*where, summary.read_to)
+                records = await logs.read(*topic_partition, summary.read_to)
             except RecordGoneError:
                 # The next request sees the new log start offset, and begins again.
                 break

@@ -131,10 +131,10 @@ class RetryOperations:
             rows=[await self._view_row(request.group, retry, MESSAGE_CHARACTERS_MAX) for retry in matching[:ROWS_MAX]],
             matching=len(matching),
             exceptions=most_common(_unmasked_cause(retry).exception for retry in matching),
-            topics=most_common(retry.where.topic for retry in matching),
+            topics=most_common(retry.topic_partition.topic for retry in matching),
             log_topics=[
                 topic_names.retry_log(request.group, topic)
-                for topic in sorted({retry.where.topic for retry in matching})
+                for topic in sorted({retry.topic_partition.topic for retry in matching})
             ],
             coverage=coverage,
         )
@@ -142,23 +142,28 @@ class RetryOperations:
     @route("GET", "/groups/{group}/retries/{topic}/{partition}/{offset}")
     async def show_retry(self, caller: Caller, request: RetryPosition) -> RetryDetail:
         """Return a waiting record with its content."""
-        group, where = request.group, TopicPartition(request.topic, request.partition)
+        group, topic_partition = request.group, TopicPartition(request.topic, request.partition)
         async with reading_logs(self._bootstrap) as access:
             by_group, _ = await self._read_retries(access, caller, [group])
             retry = next(
-                (retry for retry in by_group[group] if (retry.where, retry.offset) == (where, request.offset)), None
+                (
+                    retry
+                    for retry in by_group[group]
+                    if (retry.topic_partition, retry.offset) == (topic_partition, request.offset)
+                ),
+                None,
             )
             if retry is None:
                 raise ResourceNotFoundError(
-                    f"offset {request.offset} of {where.topic}-{where.partition} is no longer waiting for a retry: "
+                    f"offset {request.offset} of {topic_partition.topic}-{topic_partition.partition} is no longer waiting for a retry: "
                     "the handler has processed it, or it is a dead letter"
                 )
             if retry.place.among_dead_letters:
                 record = await DeadLetterTopic(access.logs, group).record(retry.place.at)
             else:
                 record = await PendingRetries(access.logs, group, {}).record(retry)
-        log = topic_names.retry_log(group, where.topic)
-        view = await self._viewer.view_record(ConsumerRecord(log, where.partition, retry.offset, *record[1:]))
+        log = topic_names.retry_log(group, topic_partition.topic)
+        view = await self._viewer.view_record(ConsumerRecord(log, topic_partition.partition, retry.offset, *record[1:]))
         return RetryDetail(await self._view_row(group, retry), view)
 
     @route("POST", "/groups/{group}/retries/retry-now")
@@ -184,32 +189,32 @@ class RetryOperations:
         owners = {log: (group, source) for group in groups for source, log in topics.retry_logs(group).items()}
         summaries, coverage = await self._summaries.read_new_records(access, list(owners))
         by_group: dict[str, list[PendingRetry]] = {group: [] for group in groups}
-        for where, summary in summaries.items():
-            group, source = owners[topics.topics[where.topic]]
-            by_group[group] += first_of_each_key(TopicPartition(source, where.partition), summary.state)
+        for topic_partition, summary in summaries.items():
+            group, source = owners[topics.topics[topic_partition.topic]]
+            by_group[group] += first_of_each_key(TopicPartition(source, topic_partition.partition), summary.state)
         return by_group, coverage
 
     def _select(self, retries: Iterable[PendingRetry], selection: RetrySelection) -> list[PendingRetry]:
         return [
             retry
             for retry in retries
-            if selection.matches_record(retry.where.topic, retry.key)
-            and selection.partition in (None, retry.where.partition)
+            if selection.matches_record(retry.topic_partition.topic, retry.key)
+            and selection.partition in (None, retry.topic_partition.partition)
             and selection.offset in (None, retry.offset)
             and (not selection.exception or selection.matches_cause(self._cause(selection.group, retry)))
         ]
 
     def _cause(self, group: str, retry: PendingRetry) -> FailureCause:
         exception, message = _unmasked_cause(retry)
-        log = topic_names.retry_log(group, retry.where.topic)
+        log = topic_names.retry_log(group, retry.topic_partition.topic)
         return FailureCause(exception, self._viewer.mask_failure_text(log, message))
 
     async def _view_row(self, group: str, retry: PendingRetry, message_characters_max: int | None = None) -> RetryRow:
-        only_key = ConsumerRecord(*retry.where, retry.offset, 0, retry.key, None, ())
+        only_key = ConsumerRecord(*retry.topic_partition, retry.offset, 0, retry.key, None, ())
         exception, message = self._cause(group, retry)
         return RetryRow(
-            topic=retry.where.topic,
-            partition=retry.where.partition,
+            topic=retry.topic_partition.topic,
+            partition=retry.topic_partition.partition,
             offset=retry.offset,
             key=(await self._viewer.view_record(only_key, PREVIEW)).key,
             state=retry.state,

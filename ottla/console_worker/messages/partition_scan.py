@@ -42,8 +42,8 @@ class ScanContext:
 class PartitionScan(ABC):
     """Owns the unread offsets of a partition, from `start` up to `end`, and the matches that were not taken yet."""
 
-    def __init__(self, context: ScanContext, where: TopicPartition, start: int, end: int) -> None:
-        self.where = where
+    def __init__(self, context: ScanContext, topic_partition: TopicPartition, start: int, end: int) -> None:
+        self.topic_partition = topic_partition
         self.matches: deque[ConsumerRecord] = deque()
         self._context = context
         self._start = start
@@ -79,11 +79,13 @@ class PartitionScan(ABC):
         """Return records from an offset on. After the last one, `_fetched_end` says where to continue."""
         view = self._context.view
         try:
-            fetched = await fetch_batches(view, self.where, offset, self._fetch_bytes, "read_uncommitted")
+            fetched = await fetch_batches(view, self.topic_partition, offset, self._fetch_bytes, "read_uncommitted")
         except BrokerError as error:
             if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise
-            earliest = (await find_offsets(view, {self.where: OffsetSpec.EARLIEST}))[self.where].offset
+            earliest = (await find_offsets(view, {self.topic_partition: OffsetSpec.EARLIEST}))[
+                self.topic_partition
+            ].offset
             if earliest <= offset:
                 raise
             # Retention has deleted these records in the meantime.
@@ -94,7 +96,7 @@ class PartitionScan(ABC):
         return self._decode(fetched, offset)
 
     def _decode(self, fetched: PartitionFetched, offset: int) -> Iterator[ConsumerRecord]:
-        partition = self.where.partition
+        partition = self.topic_partition.partition
         try:
             for record in labeled_records(fetched):
                 if record.offset >= self._end:
@@ -156,8 +158,8 @@ class _Window:
 class BackwardScan(PartitionScan):
     """Reads the newest records first."""
 
-    def __init__(self, context: ScanContext, where: TopicPartition, start: int, end: int) -> None:
-        super().__init__(context, where, start, end)
+    def __init__(self, context: ScanContext, topic_partition: TopicPartition, start: int, end: int) -> None:
+        super().__init__(context, topic_partition, start, end)
         self._window_offsets = 32
         self._window: _Window | None = None
 

@@ -58,17 +58,19 @@ class MessageOperations:
         return MessageAddress(topic, sent.partition, sent.offset)
 
     async def _read_record(self, address: MessageAddress) -> ConsumerRecord:
-        view, where = ClusterView(self._bootstrap), TopicPartition(address.topic, address.partition)
-        missing = f"partition {where.partition} of {where.topic} has no record at offset {address.offset}"
+        view, topic_partition = ClusterView(self._bootstrap), TopicPartition(address.topic, address.partition)
+        missing = (
+            f"partition {topic_partition.partition} of {topic_partition.topic} has no record at offset {address.offset}"
+        )
         try:
-            selection = MessageSelection(topic=where.topic, partitions=[where.partition])
-            select_partitions(selection, await count_partitions(view, where.topic))
-            start = (await find_offsets(view, {where: OffsetSpec.EARLIEST}))[where].offset
-            end = (await find_offsets(view, {where: OffsetSpec.LATEST}))[where].offset
+            selection = MessageSelection(topic=topic_partition.topic, partitions=[topic_partition.partition])
+            select_partitions(selection, await count_partitions(view, topic_partition.topic))
+            start = (await find_offsets(view, {topic_partition: OffsetSpec.EARLIEST}))[topic_partition].offset
+            end = (await find_offsets(view, {topic_partition: OffsetSpec.LATEST}))[topic_partition].offset
             if not start <= address.offset < end:
                 available = f"it has offsets {start} to {end - 1}" if start < end else "it is empty"
                 raise ResourceNotFoundError(f"{missing}: {available}")
-            fetched = await fetch_batches(view, where, address.offset, 1, "read_uncommitted")
+            fetched = await fetch_batches(view, topic_partition, address.offset, 1, "read_uncommitted")
         finally:
             await view.close()
         for record in labeled_records(fetched):

@@ -27,7 +27,7 @@ class TopicScan:
         self.ends = ends
         self.partition_count = partition_count
         self.total = sum(scan.unread for scan in scans)
-        self._heap = [(scan.rank, scan.where.partition, scan) for scan in scans if scan.unread]
+        self._heap = [(scan.rank, scan.topic_partition.partition, scan) for scan in scans if scan.unread]
         heapq.heapify(self._heap)
 
     @classmethod

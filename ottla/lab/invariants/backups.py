@@ -49,8 +49,8 @@ class BackupInvariants:
 
     def _check_upload(self, last: LastRestorePoint) -> None:
         prefix = f"{last.url}/{RESTORE_POINTS}/{self._image.cluster_id}/{last.sequence}-{last.time_ms}-"
-        for where in self._cluster.stores.never_intact:
-            assert not where.startswith(prefix), f"{where} is committed, but has not arrived intact"
+        for object_url in self._cluster.stores.never_intact:
+            assert not object_url.startswith(prefix), f"{object_url} is committed, but has not arrived intact"
 
     def _check_restore_point(self, last: LastRestorePoint) -> None:
         """A healthy backup needs no object that was damaged during its upload, or lost before the last listing."""
@@ -59,9 +59,11 @@ class BackupInvariants:
             return
         # A listing before the restore point knows nothing of the uploads that were not committed yet.
         listed_ms = last.listed_ms - self._clock_error_ms - (0 if last.listed_ms >= last.time_ms else UNCOMMITTED_MS)
-        for where, (data, _) in stores.objects.items():
-            point = RestorePoint.parse(where.removeprefix(f"{last.url}/")) if where.startswith(folder) else None
-            if point is None or point.time_ms != last.time_ms or where in stores.originals:
+        for object_url, (data, _) in stores.objects.items():
+            point = (
+                RestorePoint.parse(object_url.removeprefix(f"{last.url}/")) if object_url.startswith(folder) else None
+            )
+            if point is None or point.time_ms != last.time_ms or object_url in stores.originals:
                 continue
             image = decode_restore_point(memoryview(data), last.url, point).image
             for log in (log for logs in image.remote_logs.values() for log in logs.values()):
@@ -77,29 +79,33 @@ class BackupInvariants:
                 other.offsets for other in before.chains if (other.url, other.folder) == (chain.url, chain.folder)
             ]
             for offsets in without(overlap(chain.offsets, log.offsets), earlier):
-                for where in stores.never_intact.intersection(self._lost_objects(chain, chain.root, offsets)):
-                    raise AssertionError(f"{offsets} of {name} count as uploaded, but {where} has never had them")
+                for object_url in stores.never_intact.intersection(self._lost_objects(chain, chain.root, offsets)):
+                    raise AssertionError(f"{offsets} of {name} count as uploaded, but {object_url} has never had them")
 
     def _lost_objects(self, chain: ObjectChain, entry: ManifestEntry, offsets: range) -> Iterator[str]:
         """Yield the objects that lack chunks of these offsets."""
         stores, name = self._cluster.stores, ObjectName.parse(entry.name)
-        where = f"{chain.url}/{chain.folder}/{entry.name}"
-        stored = stores.objects.get(where, (b"",))[0]
-        original = stores.originals.get(where, stored)
+        object_url = f"{chain.url}/{chain.folder}/{entry.name}"
+        stored = stores.objects.get(object_url, (b"",))[0]
+        original = stores.originals.get(object_url, stored)
         if not overlap(entry.offsets, offsets) or not (name and original):
             return
         if entry.level:
-            for child in decode_manifest(memoryview(original)[: name.manifest_bytes], name, where):
+            for child in decode_manifest(memoryview(original)[: name.manifest_bytes], name, object_url):
                 for lost in self._lost_objects(chain, child, part := overlap(child.offsets, offsets)):
-                    if where not in stores.originals or not self._has_substitute(chain, part):
+                    if object_url not in stores.originals or not self._has_substitute(chain, part):
                         yield lost
         else:
             start = name.manifest_bytes + entry.position
             if stored[start : start + entry.stored_bytes] != original[start : start + entry.stored_bytes]:
-                yield where
+                yield object_url
 
     def _has_substitute(self, chain: ObjectChain, offsets: range) -> bool:
         """Without a manifest, readers use any object of the folder, even one that was never committed."""
         stores, folder = self._cluster.stores, f"{chain.url}/{chain.folder}/"
-        names = (ObjectName.parse(where) for where in stores.objects.keys() - stores.originals if folder in where)
+        names = (
+            ObjectName.parse(object_url)
+            for object_url in stores.objects.keys() - stores.originals
+            if folder in object_url
+        )
         return any(name and overlap(range(name.base_offset, name.end_offset), offsets) for name in names)

@@ -14,32 +14,32 @@ def check_image(image: MetadataImage, unsettled: Collection[int] = ()) -> None:
     eligible.update(unsettled)
     assert {topic.name: topic for topic in image.topics_by_id.values()} == image.topics_by_name
     for topic, number, partition in image.partitions():
-        where = (topic.name, number, partition)
-        _check_partition(partition, eligible, where)
+        label = (topic.name, number, partition)
+        _check_partition(partition, eligible, label)
         config = config_layers(image, topic=topic.name)
         needed = effective_min_isr(topic_value(config, "min.insync.replicas"), len(partition.replicas))
         if len(partition.isr) >= needed:
-            assert not partition.elr, ("an ELR is unsafe while the high watermark can advance", where)
-            assert not partition.last_known_elr, where
+            assert not partition.elr, ("an ELR is unsafe while the high watermark can advance", label)
+            assert not partition.last_known_elr, label
     for topic in image.topics_by_id.values():
         assert list(topic.partitions) == list(range(len(topic.partitions)))
     for resource, values in image.configs.items():
         assert values, ("empty configurations are not kept", resource)
 
 
-def _check_partition(partition: PartitionRegistration, eligible: set[int], where: object) -> None:
+def _check_partition(partition: PartitionRegistration, eligible: set[int], label: object) -> None:
     isr, elr, replicas = set(partition.isr), set(partition.elr), set(partition.replicas)
-    assert partition.replicas, where
+    assert partition.replicas, label
     for named in (partition.replicas, partition.isr, partition.elr, partition.last_known_elr):
-        assert len(set(named)) == len(named), where
-    assert isr <= replicas, where
-    assert elr <= replicas, where
-    assert set(partition.last_known_elr) <= replicas, where
-    assert not elr & isr, where
-    assert isr <= eligible, ("KIP-841: fenced and stopping brokers are in no ISR", where)
-    assert partition.leader in isr or partition.leader == NO_LEADER, where
-    assert (partition.leader == NO_LEADER) == (not isr), where
-    assert set(partition.adding) <= replicas, where
-    assert set(partition.removing) <= replicas, where
-    assert not set(partition.adding) & set(partition.removing), where
-    assert set(partition.target_replicas), where
+        assert len(set(named)) == len(named), label
+    assert isr <= replicas, label
+    assert elr <= replicas, label
+    assert set(partition.last_known_elr) <= replicas, label
+    assert not elr & isr, label
+    assert isr <= eligible, ("KIP-841: fenced and stopping brokers are in no ISR", label)
+    assert partition.leader in isr or partition.leader == NO_LEADER, label
+    assert (partition.leader == NO_LEADER) == (not isr), label
+    assert set(partition.adding) <= replicas, label
+    assert set(partition.removing) <= replicas, label
+    assert not set(partition.adding) & set(partition.removing), label
+    assert set(partition.target_replicas), label

@@ -58,10 +58,10 @@ def _check_durable_majority(raft: RaftNode, brokers: Sequence[Broker]) -> None:
 def _check_membership_changes(raft: RaftNode) -> None:
     for index in _uncommitted_changes(raft):
         if raft.entry_at(index).term == raft.term:
-            where = f"node {raft.leader_id} changes the membership at index {index}"
-            assert index == _uncommitted_changes(raft)[0], f"{where}, before the last change is committed (R9)"
+            label = f"node {raft.leader_id} changes the membership at index {index}"
+            assert index == _uncommitted_changes(raft)[0], f"{label}, before the last change is committed (R9)"
             assert raft.commit_index < raft.first_index or raft.entry_at(raft.commit_index).term == raft.term, (
-                f"{where}, before an entry of its term is committed (R9)"
+                f"{label}, before an entry of its term is committed (R9)"
             )
 
 

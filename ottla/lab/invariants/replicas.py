@@ -141,20 +141,20 @@ class ReplicaInvariants:
         """Read every replica again from its start, when all damage should be repaired. Raises AssertionError."""
         for broker in self._cluster.brokers():
             for partition in broker.replicas.partitions.values():
-                where, log = f"{partition.name} on node {broker.node_id}", partition.log
-                assert partition.offline is None, f"{where} is offline at the end: {partition.offline}"
+                label, log = f"{partition.name} on node {broker.node_id}", partition.log
+                assert partition.offline is None, f"{label} is offline at the end: {partition.offline}"
                 offset = log.local_start_offset
                 while offset < log.log_end_offset:
                     try:
                         batches = log.read(offset, 1 << 20, end_offset=log.log_end_offset, reads=BLOCKING)
                     except OttlaError as error:
-                        raise AssertionError(f"{where} is damaged at the end: {error}") from error
-                    _check_checksums(where, batches)
+                        raise AssertionError(f"{label} is damaged at the end: {error}") from error
+                    _check_checksums(label, batches)
                     headers = [header for _, header in iter_headers(batches)]
-                    assert headers or log.config.compacts, f"{where} has no records from {offset} at the end"
+                    assert headers or log.config.compacts, f"{label} has no records from {offset} at the end"
                     if not log.config.compacts:
                         for header in headers:
-                            assert header.base_offset <= offset, f"{where} lacks offset {offset} at the end"
+                            assert header.base_offset <= offset, f"{label} lacks offset {offset} at the end"
                             offset = header.next_offset
                     offset = headers[-1].next_offset if headers else log.log_end_offset
         self._checked_to.clear()
@@ -202,9 +202,9 @@ class ReplicaInvariants:
 
     def _check_replica(self, broker: Broker, partition: Partition) -> None:
         log, committed = partition.log, partition.high_watermark
-        where = f"{partition.name} on node {broker.node_id}"
+        label = f"{partition.name} on node {broker.node_id}"
         assert log.local_start_offset <= committed <= log.log_end_offset, (
-            f"{where}: high watermark {committed} is outside its log {log!r} (I6)"
+            f"{label}: high watermark {committed} is outside its log {log!r} (I6)"
         )
         offset = max(log.local_start_offset, min(self._checked_to.get(partition, 0), committed))
         # Each replica compacts on its own, which rewrites batches.
@@ -213,23 +213,23 @@ class ReplicaInvariants:
                 batches = log.read(offset, 1 << 20, end_offset=committed, reads=BLOCKING)
             except LogDamagedError as error:
                 if broker.node_id not in self._ever_damaged:
-                    raise AssertionError(f"{where}: its log is damaged without a fault: {error}") from error
+                    raise AssertionError(f"{label}: its log is damaged without a fault: {error}") from error
                 # The node refuses to serve what a fault has destroyed, as it should.
                 offset = committed
                 break
             if not len(batches):
                 break
             if broker.node_id in self._ever_damaged:
-                _check_checksums(where, batches)
+                _check_checksums(label, batches)
             for _, header in iter_headers(batches):
                 epoch_crc = (header.partition_leader_epoch, header.crc)
                 key = (partition.identity, header.base_offset)
                 known = self._batches.setdefault(key, epoch_crc)
                 assert known == epoch_crc, (
-                    f"{where}: at {header.base_offset} is (epoch, CRC) {epoch_crc}, committed was {known}"
+                    f"{label}: at {header.base_offset} is (epoch, CRC) {epoch_crc}, committed was {known}"
                 )
                 assert log.epoch_at(header.last_offset) == epoch_crc[0], (
-                    f"{where}: the leader epochs do not list epoch {epoch_crc[0]} for offset {header.last_offset} (I1)"
+                    f"{label}: the leader epochs do not list epoch {epoch_crc[0]} for offset {header.last_offset} (I1)"
                 )
                 offset = header.last_offset + 1
         self._checked_to[partition] = offset
@@ -264,8 +264,8 @@ class ReplicaInvariants:
             )
 
 
-def _check_checksums(where: str, batches: memoryview) -> None:
+def _check_checksums(label: str, batches: memoryview) -> None:
     try:
         list(iter_validated(batches))
     except OttlaError as error:
-        raise AssertionError(f"{where}: its log returns damaged bytes (S3): {error}") from error
+        raise AssertionError(f"{label}: its log returns damaged bytes (S3): {error}") from error

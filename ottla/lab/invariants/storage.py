@@ -12,11 +12,11 @@ from ottla.storage.partition_log import PartitionLog
 
 def check_storage(node: int, log: PartitionLog, disk: SimDisk) -> None:
     """Check that the segments have no gaps, and that synced records are durable (S2, S5). Raises AssertionError."""
-    where = f"{log.folder} on node {node}"
-    assert log.synced_offset <= log.log_end_offset, f"{where}: {log.synced_offset} is synced, beyond its end"
+    label = f"{log.folder} on node {node}"
+    assert log.synced_offset <= log.log_end_offset, f"{label}: {log.synced_offset} is synced, beyond its end"
     for segment, following in pairwise(log.segments):
         assert segment.name.gaps or segment.end_offset == following.base_offset, (
-            f"{where}: a segment ends at {segment.end_offset}, and the next begins at {following.base_offset}"
+            f"{label}: a segment ends at {segment.end_offset}, and the next begins at {following.base_offset}"
         )
     # The older segments were checked while they were new.
     for segment in log.segments[-2:]:
@@ -24,7 +24,7 @@ def check_storage(node: int, log: PartitionLog, disk: SimDisk) -> None:
         assert (
             durable >= segment.size
             or durable >= segment.locate(max(log.synced_offset, segment.base_offset), reads=BLOCKING)[1]
-        ), f"{where}: offset {log.synced_offset} counts as synced, but only {durable} bytes of {segment.path} are"
+        ), f"{label}: offset {log.synced_offset} counts as synced, but only {durable} bytes of {segment.path} are"
 
 
 def check_failed_syncs(broker: Broker, disk: SimDisk) -> None:

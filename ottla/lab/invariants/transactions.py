@@ -42,7 +42,7 @@ class TransactionInvariants:
                     f"node {broker.node_id} coordinates {coordinator.committed}, but its log has {replayed}"
                 )
 
-    def _check_replica(self, where: str, partition: Partition) -> None:
+    def _check_replica(self, label: str, partition: Partition) -> None:
         log = partition.log
         # By producer id: the offset of each batch without a marker so far, and whether the index calls it aborted.
         pending: dict[int, list[tuple[int, bool]]] = {}
@@ -51,16 +51,16 @@ class TransactionInvariants:
             for position, header in iter_headers(batches):
                 if marker := marker_at(batches, position, header):
                     for offset, is_aborted in pending.pop(header.producer_id, ()):
-                        assert is_aborted != marker.commit, f"{where}: the index contradicts the marker of {offset}"
+                        assert is_aborted != marker.commit, f"{label}: the index contradicts the marker of {offset}"
                         if offset < partition.high_watermark:
                             outcome = self._outcomes.setdefault((partition.identity, offset), marker.commit)
-                            assert outcome == marker.commit, f"{where}: offset {offset} was both committed and aborted"
+                            assert outcome == marker.commit, f"{label}: offset {offset} was both committed and aborted"
                 elif header.is_transactional and header.records_count:
                     pending.setdefault(header.producer_id, []).append((header.base_offset, header in aborted))
         replayed = {producer_id: offsets[0][0] for producer_id, offsets in pending.items()}
         live = dict(log.open_transactions)
         replayed |= {producer_id: first for producer_id, first in live.items() if first < log.local_start_offset}
-        assert live == replayed, f"{where}: the open transactions are {live}, but its log has {replayed}"
+        assert live == replayed, f"{label}: the open transactions are {live}, but its log has {replayed}"
 
 
 def read_whole_log(log: PartitionLog) -> Iterator[tuple[int, memoryview]]:

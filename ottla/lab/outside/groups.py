@@ -65,7 +65,7 @@ class Groups:
     async def _facts(
         self, committed: dict[TopicPartition, int], members: Iterable[MemberFacts]
     ) -> tuple[PartitionFacts, ...]:
-        readers = {where: member for member in members for where in member.partitions}
+        readers = {topic_partition: member for member in members for topic_partition in member.partitions}
         partitions = sorted({*committed, *readers})
         leaders = await self._partitions.known({key.topic for key in partitions})
         led = [key for key in partitions if key in leaders and leaders[key].leader >= 0]
@@ -73,16 +73,16 @@ class Groups:
         ends = await self._partitions.offsets(led, LATEST)
         return tuple(
             PartitionFacts(
-                where,
-                committed.get(where, -1),
+                topic_partition,
+                committed.get(topic_partition, -1),
                 -1,
-                begins.get(where, -1),
-                ends.get(where, -1),
-                leaders[where].leader if where in leaders else -1,
-                where in leaders,
-                readers.get(where),
+                begins.get(topic_partition, -1),
+                ends.get(topic_partition, -1),
+                leaders[topic_partition].leader if topic_partition in leaders else -1,
+                topic_partition in leaders,
+                readers.get(topic_partition),
             )
-            for where in partitions
+            for topic_partition in partitions
         )
 
 

@@ -157,7 +157,7 @@ class Partitions:
             for partition in assignment:
                 await _find_leader(consumer, partition)
             latest = await retry_while_unavailable(lambda: self.offsets(partitions, LATEST))
-            ends = {where.partition: end for where, end in latest.items()}
+            ends = {topic_partition.partition: end for topic_partition, end in latest.items()}
             unfinished = {partition for partition, end in ends.items() if end}
             consumer.assign(assignment)
             while unfinished if count is None else len(records) < count:
@@ -178,18 +178,18 @@ class Partitions:
         return records[:count]
 
 
-async def _find_leader(consumer: Consumer, where: confluent_kafka.TopicPartition) -> None:
+async def _find_leader(consumer: Consumer, topic_partition: confluent_kafka.TopicPartition) -> None:
     """Make the consumer find a partition's leader. Without that, `assign` would take half a second."""
 
     async def attempt() -> None:
         try:
-            await asyncio.to_thread(consumer.get_watermark_offsets, where, REQUEST_TIMEOUT_S)
+            await asyncio.to_thread(consumer.get_watermark_offsets, topic_partition, REQUEST_TIMEOUT_S)
         except KafkaException as error:
-            raise refusal(error.args[0], f"{where.topic}-{where.partition}") from None
+            raise refusal(error.args[0], f"{topic_partition.topic}-{topic_partition.partition}") from None
 
     await retry_while_unavailable(attempt)
 
 
 def _record(message: Any) -> ConsumerRecord:
-    where = message.topic(), message.partition(), message.offset(), message.timestamp()[1]
-    return ConsumerRecord(*where, message.key(), message.value(), tuple(message.headers() or ()))
+    location = message.topic(), message.partition(), message.offset(), message.timestamp()[1]
+    return ConsumerRecord(*location, message.key(), message.value(), tuple(message.headers() or ()))

@@ -94,13 +94,13 @@ class OutsideTopics:
             facts = [await self.group(group_id) for group_id in sorted(named)]
         return {group_id.group_id: diagnose(group_id) for group_id in facts if group_id is not None}
 
-    async def move_leader(self, where: TopicPartition, node: int, replicas: Collection[int]) -> None:
+    async def move_leader(self, topic_partition: TopicPartition, node: int, replicas: Collection[int]) -> None:
         """Make a replica the preferred leader and elect it."""
-        subject = f"{where.topic}-{where.partition}"
+        subject = f"{topic_partition.topic}-{topic_partition.partition}"
         controller = (await self._client.refresh_metadata([])).controller_id
         order = (node, *(replica for replica in replicas if replica != node))
-        await self._client.alter_reassignment(controller, where.topic, where.partition, order)
-        election = self._admin.elect_leaders(ElectionType.PREFERRED, [confluent_kafka.TopicPartition(*where)])
+        await self._client.alter_reassignment(controller, topic_partition.topic, topic_partition.partition, order)
+        election = self._admin.elect_leaders(ElectionType.PREFERRED, [confluent_kafka.TopicPartition(*topic_partition)])
         for failure in (await completed(election, subject)).values():
             if failure is not None and failure.args[0].code() != KafkaError.ELECTION_NOT_NEEDED:
                 raise refusal(failure.args[0], subject)

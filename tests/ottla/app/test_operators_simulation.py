@@ -87,7 +87,7 @@ class OperatedHistory(History):
         """Move each partition forward or back, or delete the group."""
         await self._stop_all()
         is_deleted = self.rng.random() < 0.3
-        waiting = {(retry.where.partition, retry.offset) for retry in await self._waiting()}
+        waiting = {(retry.topic_partition.partition, retry.offset) for retry in await self._waiting()}
         for partition in range(PARTITIONS):
             where, offset = TopicPartition("orders", partition), 0 if is_deleted else self.rng.randint(0, RECORDS)
             before = self.harness.committed.pop(where, OffsetAndMetadata(0)).offset
@@ -107,7 +107,9 @@ class OperatedHistory(History):
     async def _change_handlers(self) -> None:
         await self._stop_all()
         self.has_refunds = not self.has_refunds
-        self.waited |= {(retry.where.partition, retry.offset) for retry in await self._waiting() if retry.tries.calls}
+        self.waited |= {
+            (retry.topic_partition.partition, retry.offset) for retry in await self._waiting() if retry.tries.calls
+        }
         await self.begin()
 
     async def _calm(self) -> None:

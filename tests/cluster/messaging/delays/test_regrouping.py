@@ -30,7 +30,7 @@ def test_keys_move_to_their_current_partition_and_the_rest_stays() -> None:
         assert (header.producer_id, header.base_sequence) == (REQUEST, 0)
         for record in decode_batches(part.batch):
             wanted = 0 if record.key is None else partition_for_key(record.key, 3)
-            assert name.where == ("t", wanted)
+            assert name.target == ("t", wanted)
             found.append((record.value, record.timestamp_ms, record.headers))
     assert sorted(found) == [(b"%d" % each, 7 + each, (("h", None),)) for each in range(6)]
 
