@@ -103,7 +103,7 @@ class HealthMonitor:
         self._replicas = replicas
         self._lease = lease
         self._now_ms = clock.now_ms
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._syncs = Stopwatch(SLOW_SYNC_MS)
         self._pings: dict[tuple[int, int], Stopwatch] = {}
         """By node id and broker epoch, so that the silence of a process does not count against its successor."""
@@ -221,7 +221,7 @@ class HealthMonitor:
         except OSError as error:
             self._lacks_descriptors = error.errno in NO_DESCRIPTORS
             reason = shortage(f"open {EXISTING_FILE}", error) or error
-            self._lines.write(logging.WARNING, "a file cannot be opened", error=str(reason))
+            self._limited_log.write(logging.WARNING, "a file cannot be opened", error=str(reason))
 
     async def _watch_syncs(self) -> None:
         """Ask for probes after a slow sync of a log, and while the controller compares. An idle disk is left alone."""
@@ -246,7 +246,7 @@ class HealthMonitor:
             try:
                 await self._probe_sync()
             except OSError as error:
-                self._lines.write(logging.WARNING, "the disk's speed cannot be measured", error=str(error))
+                self._limited_log.write(logging.WARNING, "the disk's speed cannot be measured", error=str(error))
             if is_first:
                 self._lease.renew_soon()
 

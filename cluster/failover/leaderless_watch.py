@@ -127,7 +127,7 @@ class LeaderlessWatch:
         self._follower = follower
         self._incarnation = incarnation
         self._static = static
-        self._lines = RateLimitedLogger(log)
+        self._limited_log = RateLimitedLogger(log)
         self._waits: dict[tuple[UUID, int], _WaitState] = {}
         self._changed = asyncio.Event()
 
@@ -180,7 +180,7 @@ class LeaderlessWatch:
             try:
                 await self._elect_all(self._metadata.image)
             except OttlaError as error:
-                self._lines.write(logging.INFO, "an election is postponed", reason=str(error))
+                self._limited_log.write(logging.INFO, "an election is postponed", reason=str(error))
 
     async def compare_logs(self, names: Collection[tuple[str, int]]) -> tuple[ComparedLogs, ...]:
         """Ask for the logs of the partitions without a leader, for an operator's election; without names, of all."""
@@ -258,7 +258,7 @@ class LeaderlessWatch:
         if wait is not None and wait != state.logged and now_s - state.since_s >= MAX_PAUSE_S:
             state.logged = wait
             event = f"no leader: waiting for {wait.awaited.value}"
-            self._lines.write(logging.WARNING, event, partition=partition.name, nodes=list(wait.nodes))
+            self._limited_log.write(logging.WARNING, event, partition=partition.name, nodes=list(wait.nodes))
         return wait is not None
 
     def _log_election(self, partition: LeaderlessPartition, compared: ComparedLogs) -> None:
@@ -266,7 +266,9 @@ class LeaderlessWatch:
         assert winner is not None, compared
         level, event = _ELECTION_EVENTS[winner.outcome]
         ends = {node_id: tuple(described.end) for node_id, described in readable_logs(compared.logs).items()}
-        self._lines.write(level, event, partition=partition.name, leader=winner.leader, epoch_and_end_by_node=ends)
+        self._limited_log.write(
+            level, event, partition=partition.name, leader=winner.leader, epoch_and_end_by_node=ends
+        )
 
 
 def _live_brokers(image: MetadataImage) -> set[int]:

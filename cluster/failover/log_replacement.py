@@ -72,7 +72,7 @@ class LogReplacement:
         self._seen_assigned: set[ReplacedLog] = set()
         self._verified: dict[ReplacedLog, tuple[PartitionLog, int]] = {}
         """For an old log: the new one, and the offset up to which it was read back."""
-        self._lines = RateLimitedLogger(log)
+        self._limited_log = RateLimitedLogger(log)
         self._wake = asyncio.Event()
         self._removal_due = asyncio.Event()
         self._has_removed_logs = asyncio.Event()
@@ -107,7 +107,7 @@ class LogReplacement:
                 while self._requests:
                     await self._replace(dict(islice(self._requests.items(), MAX_PARTITIONS_PER_STEP)))
             except OttlaError as error:
-                self._lines.write(logging.WARNING, "a log cannot be replaced yet", error=str(error))
+                self._limited_log.write(logging.WARNING, "a log cannot be replaced yet", error=str(error))
                 await asyncio.sleep(RETRY_S)
                 self._wake.set()
 
@@ -133,7 +133,7 @@ class LogReplacement:
                 try:
                     await self._remove_if_obsolete(old)
                 except OttlaError as error:
-                    self._lines.write(logging.WARNING, "an old log cannot be removed yet", error=str(error))
+                    self._limited_log.write(logging.WARNING, "an old log cannot be removed yet", error=str(error))
             remaining = set(self._old_logs.logs)
             self._seen_assigned &= remaining
             self._verified = {old: progress for old, progress in self._verified.items() if old in remaining}
@@ -166,7 +166,7 @@ class LogReplacement:
                         log_identity, epochs[identity], may_be_finished=identity in electable or identity in unconfirmed
                     )
                     self._removal_due.set()
-                    self._lines.write(
+                    self._limited_log.write(
                         logging.WARNING,
                         "replica is copied again; its old log stays until the new one is in sync",
                         partition=log_identity.folder,

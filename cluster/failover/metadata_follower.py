@@ -98,7 +98,7 @@ class MetadataFollower:
         """Whether metadata that this node had applied is lost."""
         self._saved = True
         self._wake = asyncio.Event()
-        self._lines = RateLimitedLogger(log)
+        self._limited_log = RateLimitedLogger(log)
 
     def start_following(self) -> None:
         """Apply the newest image and all later ones, now that this broker is registered."""
@@ -361,7 +361,7 @@ class MetadataFollower:
         """Log new leaderships with their causes."""
         for replica, cause in begun:
             if replica.registration.leader == self._node_id:
-                self._lines.write(
+                self._limited_log.write(
                     logging.INFO,
                     "leading",
                     partition=f"{replica.topic}-{replica.identity.partition}",

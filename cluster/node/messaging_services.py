@@ -62,7 +62,7 @@ class MessagingServices:
             join_limiter=JoinLimiter(),
             service_epoch=ServiceEpoch(admin),
             timetable=CoarseTimers(),
-            lines=RateLimitedLogger(get_logger("consumers"), LASTING_S),
+            limited_log=RateLimitedLogger(get_logger("consumers"), LASTING_S),
             authorizer=authorizer,
             counters=broker.environment.counters.consumers,
         )

@@ -28,8 +28,8 @@ class ShareServices:
     def __init__(self, broker: BrokerParts) -> None:
         admin, metadata, rpc, settings = broker.admin, broker.metadata, broker.rpc, broker.group_settings
         rng, counters = broker.environment.rng, broker.environment.counters
-        lines = RateLimitedLogger(get_logger("shares"), LASTING_S)
-        access = ShareAccess(broker.authorizer, admin, lines)
+        limited_log = RateLimitedLogger(get_logger("shares"), LASTING_S)
+        access = ShareAccess(broker.authorizer, admin, limited_log)
         topic = CoordinatorTopic(InternalTopic(admin, SHARE_STATE_TOPIC), metadata, broker.leader_liveness)
         self.coordinators = ShareCoordinators(broker.replicas, broker.partitions, topic, admin, rpc, broker.clock, rng)
         self._group_coordinators = broker.coordinators
@@ -42,13 +42,13 @@ class ShareServices:
             settings=settings,
             clock=broker.clock,
             counters=counters.shares,
-            lines=lines,
+            limited_log=limited_log,
             load_starts=asyncio.Semaphore(LOADS_PER_STEP),
         )
         self.leaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
         states.loads = self.leaders.loads
         broker.groups.delete_share_states = states.delete_all
-        self.groups = ShareGroupService(broker.coordinators, states, metadata, access, broker.groups.audit, lines)
+        self.groups = ShareGroupService(broker.coordinators, states, metadata, access, broker.groups.audit, limited_log)
         self.fetch = ShareFetchService(
             self.leaders, broker.fetch, broker.partitions, metadata, access, settings, counters.traffic
         )

@@ -20,7 +20,7 @@ class UnexpectedErrors:
     def __init__(self) -> None:
         self.count = 0
         self.on_error: Callbacks[Exception] = Callbacks()
-        self._lines = RateLimitedLogger(get_logger("object_storage"), LASTING_S)
+        self._limited_log = RateLimitedLogger(get_logger("object_storage"), LASTING_S)
 
     @contextmanager
     def as_job_failure(self) -> Iterator[None]:
@@ -31,7 +31,7 @@ class UnexpectedErrors:
             raise
         except Exception as error:
             self.count += 1
-            self._lines.write(logging.ERROR, "an object storage job has failed unexpectedly", exc_info=error)
+            self._limited_log.write(logging.ERROR, "an object storage job has failed unexpectedly", exc_info=error)
             self.on_error.run(error)
             raise BackupError(f"unexpected {error!r:.200}: please report this with the node's log") from error
 

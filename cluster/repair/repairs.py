@@ -83,7 +83,7 @@ class Repairs:
         self._repairs: dict[Partition, _Repair] = {}
         self._has_repairs = asyncio.Event()
         self._repair_lock = asyncio.Lock()
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self.repaired_segments = 0
         replicas.on_damage.add(self._add_repair)
 
@@ -183,7 +183,7 @@ class Repairs:
         except OttlaError as error:
             repair.error = str(error)
             if self._is_online(partition):
-                self._lines.write(logging.ERROR, "repair failed", partition=partition.name, error=repair.error)
+                self._limited_log.write(logging.ERROR, "repair failed", partition=partition.name, error=repair.error)
         if partition.log.offline is not None and self._is_online(partition):
             partition.went_offline(partition.log.offline)
         if self._is_online(partition) and partition.log.damage.needs_repair:
@@ -207,7 +207,9 @@ class Repairs:
             searches = {offsets: CopySearch(self._copies, partition) for offsets in ranges}
             if ranges:
                 described = ", ".join(f"{offsets.start} to {offsets.stop - 1}" for offsets in ranges[:10])
-                self._lines.write(logging.ERROR, "replica is damaged", partition=partition.name, offsets=described)
+                self._limited_log.write(
+                    logging.ERROR, "replica is damaged", partition=partition.name, offsets=described
+                )
             if ranges and not any([await search.can_repair(offsets) for offsets, search in searches.items()]):
                 obstacles |= {offsets: search.obstacles for offsets, search in searches.items()}
                 continue

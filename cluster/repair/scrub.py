@@ -81,7 +81,7 @@ class Scrub:
         self._clock = clock
         self._unfenced = unfenced
         """Until then the node may know neither its partitions nor the other nodes."""
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._wake = asyncio.Event()
         self._saved: ScrubPosition | None = None
         self._saved_ms = 0
@@ -154,7 +154,7 @@ class Scrub:
                 async for read_bytes in opened.repair.add_checksums(RESERVE_BYTES):
                     await asyncio.sleep(self._allowed_s(read_bytes))
             except OttlaError as error:
-                self._lines.write(
+                self._limited_log.write(
                     logging.WARNING, "adding checksums failed; will retry", folder=opened.folder, error=str(error)
                 )
                 remaining.append(key)
@@ -212,7 +212,7 @@ class Scrub:
 
         def skip(reason: str) -> None:
             if self._starts == starts:
-                self._lines.write(logging.WARNING, "scrub skips a log", folder=opened.folder, error=reason)
+                self._limited_log.write(logging.WARNING, "scrub skips a log", folder=opened.folder, error=reason)
                 self.position = replace(self.position, skipped_logs=skipped_before + 1)
 
         async def on_part(read_bytes: int, headers: list[BatchHeader]) -> None:
@@ -242,7 +242,7 @@ class Scrub:
         """Compare batches, and note the contested ones."""
         result = await self._comparison.compare(partition, headers)
         if offsets := result.contested:
-            self._lines.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
+            self._limited_log.write(logging.ERROR, "replicas differ", partition=partition.name, offset=offsets.start)
             partition.log.damage.contest(offsets)
             self._has_contested.set()
             # After a crash, nothing else would find these batches before the next scrub.
@@ -270,7 +270,7 @@ class Scrub:
                     await checkpoint.write(self._directory.disk, FILE, msgspec.msgpack.encode(position), VERSION)
                     self._saved = position
                 except OSError as error:
-                    self._lines.write(logging.WARNING, "the scrub's position is not saved", error=str(error))
+                    self._limited_log.write(logging.WARNING, "the scrub's position is not saved", error=str(error))
 
     def _of_unopened_logs(self, saved: dict[LogKey, tuple[int, int]]) -> dict[LogKey, tuple[int, int]]:
         """Return what the next start needs to know about the logs that this one may have failed to open."""

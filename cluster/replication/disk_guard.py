@@ -37,7 +37,7 @@ class DiskGuard:
         """Runs when the disk becomes full, and when it has space again."""
         self._disk = disk
         self._reserve_bytes = reserve_bytes
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self.full = False
         self._free_bytes = reserve_bytes
         """The free space at the last check, less what was written since."""
@@ -84,7 +84,7 @@ class DiskGuard:
         try:
             free_bytes = self._free_bytes = self._disk.free_bytes()
         except OSError as error:
-            self._lines.write(logging.WARNING, "free disk space is unknown", error=str(error))
+            self._limited_log.write(logging.WARNING, "free disk space is unknown", error=str(error))
             return POLL_S
         self._set_full(full=free_bytes < self._reserve_bytes)
         until_full_s = (free_bytes - self._reserve_bytes) / MAX_FILL_BYTES_PER_S
@@ -105,7 +105,7 @@ class DiskGuard:
                 await self._disk.work(partial(self._disk.set_reserve, RESERVE_FILE_BYTES))
                 self._free_bytes -= missing_bytes
         except OSError as error:
-            self._lines.write(logging.WARNING, "no space is reserved for deletions", error=str(error))
+            self._limited_log.write(logging.WARNING, "no space is reserved for deletions", error=str(error))
 
     def _set_full(self, *, full: bool) -> None:
         if full and not self.full:

@@ -41,7 +41,7 @@ class StoredHighWatermarks:
         self._directory = directory
         self._incarnation = incarnation
         self._partitions = partitions
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._saving = asyncio.Lock()
         self._stored: HighWatermarks = {}
         try:
@@ -55,7 +55,7 @@ class StoredHighWatermarks:
 
     def find_lost_logs(self) -> tuple[LostLog, ...]:
         """Return the logs that lack committed records at their end, or are not open. Call this at the start."""
-        lost, lines = [], RateLimitedLogger(log)
+        lost, limited_log = [], RateLimitedLogger(log)
         without_end: HighWatermarks = {key: 0 for key, opened in self._directory.logs.items() if opened.lost_end}
         for (topic_id, number), committed in {**without_end, **self._stored}.items():
             opened = self._directory.get(topic_id, number)
@@ -65,7 +65,7 @@ class StoredHighWatermarks:
                 lost.append(LostLog(UUID(topic_id), number, is_empty=True))
             elif opened is not None and (opened.log_end_offset < committed or opened.lost_end):
                 lost.append(LostLog(UUID(topic_id), number))
-                lines.write(
+                limited_log.write(
                     logging.ERROR,
                     "replica has lost committed records: it copies them from its leader",
                     partition=opened.folder,
@@ -80,7 +80,7 @@ class StoredHighWatermarks:
             try:
                 opened.forget_lost_end()
             except LogOfflineError as error:
-                self._lines.write(logging.WARNING, "the next start will report a loss again", error=str(error))
+                self._limited_log.write(logging.WARNING, "the next start will report a loss again", error=str(error))
 
     async def run_checkpoints(self) -> None:
         """Save the high watermarks periodically, until cancelled."""
@@ -106,7 +106,7 @@ class StoredHighWatermarks:
                 self._stored = current
             except OSError as error:
                 reason = shortage(f"write {FILE}", error) or error
-                self._lines.write(logging.WARNING, "high watermarks not saved", error=str(reason))
+                self._limited_log.write(logging.WARNING, "high watermarks not saved", error=str(reason))
 
 
 def read(disk: Disk) -> HighWatermarks:

@@ -43,7 +43,7 @@ class Housekeeping:
         self.on_clock_set: Callbacks[ClockLag] = Callbacks()
         self._config = config
         self._metadata = metadata
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._replicas = replicas
         self._clock = clock
         self._interval_s = interval_ms / 1000
@@ -117,7 +117,9 @@ class Housekeeping:
             yield
         except OttlaError as error:
             if self._is_online(partition):
-                self._lines.write(logging.ERROR, "housekeeping failed", partition=partition.name, error=str(error))
+                self._limited_log.write(
+                    logging.ERROR, "housekeeping failed", partition=partition.name, error=str(error)
+                )
 
     def _is_online(self, partition: Partition) -> bool:
         """Return whether the replica is still on this node; otherwise its log is closed."""

@@ -80,7 +80,7 @@ class IsrProposals:
         """The same without the brokers whose faults are gone, for partitions that cannot spare them all."""
         self._unsent: dict[TopicIdPartition, tuple[Partition, RequestedIsr]] = {}
         self._backing_off: dict[Partition, None] = {}
-        self._lines = RateLimitedLogger(log)
+        self._limited_log = RateLimitedLogger(log)
         self._has_logged_failure = False
         # Loop time at which the last of the refused proposals is due again.
         self._last_retry_s = 0.0
@@ -172,7 +172,7 @@ class IsrProposals:
                 return
             for answer in answers:
                 if answer.error:
-                    self._lines.write(
+                    self._limited_log.write(
                         logging.WARNING,
                         "a partition cannot be read here, and no other node can lead it",
                         partition=str(answer.identity),
@@ -196,7 +196,7 @@ class IsrProposals:
             await asyncio.sleep(0)
 
     def _log_event(self, level: int, event: str, partition: Partition, **fields: object) -> None:
-        self._lines.write(level, event, partition=partition.name, **fields)
+        self._limited_log.write(level, event, partition=partition.name, **fields)
 
     def _enqueue(self, partition: Partition, state: LeaderState, members: Mapping[int, int]) -> None:
         self._unsent[partition.identity] = (

@@ -131,7 +131,7 @@ class ReplicaFetcher:
     ) -> None:
         self._network = network
         self._peer = peer
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._incarnation = incarnation
         self._replicas = replicas
         self._now_wall_ms = clock.wall_ms
@@ -445,7 +445,7 @@ class ReplicaFetcher:
         try:
             yield
         except DiskFullError as error:
-            self._lines.write(logging.WARNING, "replica: disk full", partition=partition.name, reason=str(error))
+            self._limited_log.write(logging.WARNING, "replica: disk full", partition=partition.name, reason=str(error))
             if following.number:
                 self._no_room.append(following.number)
             following.waits_for_room = True

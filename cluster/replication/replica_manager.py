@@ -94,8 +94,8 @@ class ReplicaManager:
         self._proposals = IsrProposals(controller, clock)
         self.consider_join = self._proposals.consider_join
         self.consider_leave = self._proposals.consider_leave
-        self._lines = RateLimitedLogger(log)
-        self._disk_lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log)
+        self._limited_disk_log = RateLimitedLogger(log, LASTING_S)
         self._fetchers: dict[Peer, ReplicaFetcher] = {}
         self._sessions: dict[int, LeaderSession] = {}
         """The newest stream of each follower, while it is open."""
@@ -190,7 +190,7 @@ class ReplicaManager:
             elif identity not in self._failed_creations:
                 # Retried every few seconds, logged once.
                 self._failed_creations[identity] = None
-                self._lines.write(
+                self._limited_log.write(
                     logging.ERROR,
                     "replica cannot be created yet",
                     partition=f"{topic}-{identity.partition}",
@@ -292,7 +292,7 @@ class ReplicaManager:
             except OttlaError as error:
                 log.error("replica data could not be deleted", folder=opened.folder, error=str(error))
             else:
-                self._lines.write(
+                self._limited_log.write(
                     logging.INFO, "replica removed", folder=opened.folder, topic_id=topic_id, reason=reason
                 )
 
@@ -308,7 +308,7 @@ class ReplicaManager:
                 continue
             if stray is not None:
                 topic = stray.identity.topic_name
-                self._lines.write(
+                self._limited_log.write(
                     logging.WARNING,
                     "stray log kept",
                     partition=f"{topic}-{identity.partition}",
@@ -351,7 +351,7 @@ class ReplicaManager:
                 await applied_metadata.write(self._directory.disk, position, self._incarnation.metadata_level)
             except OSError as error:
                 reason = shortage(f"write {applied_metadata.FILE}", error) or error
-                self._disk_lines.write(logging.WARNING, "no replica can be created for now", error=str(reason))
+                self._limited_disk_log.write(logging.WARNING, "no replica can be created for now", error=str(reason))
                 return False
             self.applied = position
         return True
@@ -452,7 +452,7 @@ class ReplicaManager:
         self._unfollow(identity)
         if self._directory.is_removed(partition.log.folder):
             message = "replica is offline until it is copied from another leader: its folder was removed"
-            self._lines.write(logging.ERROR, message, partition=partition.name)
+            self._limited_log.write(logging.ERROR, message, partition=partition.name)
             self.removed_logs.add(identity)
             self.on_log_removed.run()
             return

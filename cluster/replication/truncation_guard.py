@@ -27,7 +27,7 @@ class TruncationGuard:
         """Create a guard whose copies leave `reserve_bytes` of the disk free."""
         self._stray_logs = stray_logs
         self._reserve_bytes = reserve_bytes
-        self._lines = RateLimitedLogger(log)
+        self._limited_log = RateLimitedLogger(log)
         self._holes: dict[Partition, bool] = {}
         """The replicas that have a leader again after a hole, and whether the records after it must be kept."""
         self._has_holes = asyncio.Event()
@@ -62,7 +62,7 @@ class TruncationGuard:
                     del self._holes[partition]
                 except (OttlaError, OSError) as error:
                     event = "the records after a hole cannot be kept as a stray log yet"
-                    self._lines.write(logging.WARNING, event, partition=partition.name, error=str(error))
+                    self._limited_log.write(logging.WARNING, event, partition=partition.name, error=str(error))
                     await asyncio.sleep(RETRY_S)
                     self._has_holes.set()
 
@@ -79,7 +79,7 @@ class TruncationGuard:
             files.forget_unsynced(name)
 
     def _log_stray(self, partition: Partition, stray: StrayLog, reason: str) -> None:
-        self._lines.write(
+        self._limited_log.write(
             logging.WARNING,
             "stray log kept: the leader lacks these records, which may have been acknowledged",
             partition=partition.name,

@@ -65,7 +65,7 @@ class AdminService(MetadataView):
     ) -> None:
         super().__init__(node_id, controller, metadata, static, follower, advertised_metadata, authorizer=authorizer)
         self._quotas = quotas
-        self._lines = RateLimitedLogger(log)
+        self._limited_log = RateLimitedLogger(log)
         self.on_change: Callbacks[Caller, ControllerRequest, Reply | None] = Callbacks()
         """Runs for each request that the controller has answered, or with None if its outcome is unknown."""
         self.check_store: Callable[[str], Awaitable[None]]
@@ -141,7 +141,7 @@ class AdminService(MetadataView):
             log.info("ignoring Kafka settings that do not apply to Ottla", keys=",".join(sorted(ignored))[:1000])
         for resource, reason in lowered_values(request, reply).items():
             kind = resource.type.name.lower()
-            self._lines.write(logging.WARNING, "setting lowered", type=kind, name=resource.name, reason=reason)
+            self._limited_log.write(logging.WARNING, "setting lowered", type=kind, name=resource.name, reason=reason)
         return reply
 
     def _mutations(self, request: ControllerRequest) -> int:
@@ -180,7 +180,7 @@ class ProducerIdManager:
         self._next = self._end = 0
         self._needs_block = asyncio.Event()
         self._has_block = asyncio.Event()
-        self._lines = RateLimitedLogger(log)
+        self._limited_log = RateLimitedLogger(log)
 
     async def next(self, time_left_s: float | None) -> int:
         """Return a producer id that is unique forever. Raises ControllerUnavailableError."""
@@ -206,7 +206,7 @@ class ProducerIdManager:
             try:
                 reply = await self._controller.call(request, MAX_TIMEOUT_S)
             except OttlaError as error:
-                self._lines.write(logging.INFO, "no producer ids yet", reason=str(error))
+                self._limited_log.write(logging.INFO, "no producer ids yet", reason=str(error))
                 await asyncio.sleep(BLOCK_RETRY_S)
                 continue
             assert isinstance(reply, ProducerIdBlock), reply

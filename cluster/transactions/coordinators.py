@@ -65,7 +65,7 @@ class TransactionCoordinators:
         self._clock = clock
         self._config = config
         self._producer_ids = producer_ids
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._changed = WeakValueDictionary[str, asyncio.Event]()
         self.runtime.on_committed.add(self._records_committed)
         self.runtime.on_loaded.add(self._loaded)
@@ -115,7 +115,9 @@ class TransactionCoordinators:
             except ProducerIdNeededError:
                 shard.machine.supply_producer_id(await self._new_producer_id())
             except CoordinatorFullError as error:
-                self._lines.write(logging.WARNING, "transaction coordinator is full", id=request.key, error=str(error))
+                self._limited_log.write(
+                    logging.WARNING, "transaction coordinator is full", id=request.key, error=str(error)
+                )
                 raise
             except (ConcurrentTransactionsError, CoordinatorLoadInProgressError) as error:
                 if not waits or asyncio.get_running_loop().time() >= deadline_s:

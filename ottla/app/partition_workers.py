@@ -332,7 +332,7 @@ class PartitionWorkers:
             state.failures.report_omitted(is_last=is_last)
         for owned in self.all.values():
             if owned.worker.dispatcher is not None:
-                owned.worker.dispatcher.lines.report_omitted(is_last=is_last)
+                owned.worker.dispatcher.limited_log.report_omitted(is_last=is_last)
 
     def feed(self, polled: Sequence[tuple[TopicPartition, Sequence[Record]]]) -> None:
         """Give the records of a poll, and the positions after it, to the workers of their partitions."""

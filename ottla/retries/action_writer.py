@@ -98,7 +98,7 @@ class ActionWriter:
         retry_log: RetryLog,
         dead_letters: DeadLetterTopic,
         positions: OffsetCommits,
-        lines: RecordLogLines,
+        limited_log: RecordLogLines,
         changed: asyncio.Event,
     ) -> None:
         """The writer sets `changed` when the engine may have a new call for a handler."""
@@ -106,7 +106,7 @@ class ActionWriter:
         self._retry_log = retry_log
         self._dead_letters = dead_letters
         self._positions = positions
-        self._lines = lines
+        self._limited_log = limited_log
         self._changed = changed
         self.reasons: dict[int, FailureReason] = {}
         """Why each record was given up, by offset, until its dead letter is written."""
@@ -213,7 +213,7 @@ class ActionWriter:
         if not refuses_record(error):
             raise error
         self._refused.add(self._engine.key_of(action.offset), action)
-        self._lines.write(
+        self._limited_log.write(
             logging.ERROR,
             "the record at %d cannot be copied to the %s, so its key waits, and others continue. The copy is tried "
             "again every minute: %s",
@@ -274,7 +274,7 @@ class ActionWriter:
                 record = self._buffered.by_offset.get(offset) or await self.fetch(offset)
                 if not follows and not reason.exception:
                     # The caller has logged an exception.
-                    self._lines.write_given_up(offset, tries.calls, reason)
+                    self._limited_log.write_given_up(offset, tries.calls, reason)
                 reason = reason._replace(attempts=tries.calls)
                 return await self._dead_letters.send_to_dead_letters(self._source, record, reason, self._topic_id)
 

@@ -111,7 +111,7 @@ class Dispatcher:
         """The source's id, known from `claim` on."""
         self._settings = settings
         self._health = settings.health or HandlerHealth(settings.retry)
-        self.lines = RecordLogLines(source, clock, in_app=settings.process is not None)
+        self.limited_log = RecordLogLines(source, clock, in_app=settings.process is not None)
         """Writes log lines about single records."""
         self._logs = logs
         self._dead_letters = dead_letters
@@ -152,7 +152,7 @@ class Dispatcher:
         )
         partition = ClaimedPartition(self.source, topic_id, self._engine, self.buffered, self._settings.health)
         self._writer = ActionWriter(
-            partition, self._retry_log, self._dead_letters, self._positions, self.lines, self._changed
+            partition, self._retry_log, self._dead_letters, self._positions, self.limited_log, self._changed
         )
         if self._engine.waiting:
             log.info("%s: %d records wait in the retry log", self.source, self._engine.waiting)
@@ -310,7 +310,7 @@ class Dispatcher:
         """Report that the handler has returned and will settle the record later. Others may be handled meanwhile."""
         stuck = self._engine.await_acknowledgment(offset, has_memory=self.has_memory)
         if stuck:
-            self.lines.write(
+            self.limited_log.write(
                 logging.WARNING,
                 "%d records wait for ack() or nack() of their Acknowledgment. That is the limit: no other record is "
                 "handled before one of them is settled. A larger App(max_buffer_bytes=...) allows more large records",
@@ -329,7 +329,7 @@ class Dispatcher:
         self._hot_key_check_ms = now_ms + (1000 if hot is None else 60_000)
         if hot is not None:
             text = "%d records of the key %r fill the read-ahead, so later records of other keys wait"
-            self.lines.write(logging.WARNING, text, hot[1], hot[0][:KEY_SHOWN].decode(errors="backslashreplace"))
+            self.limited_log.write(logging.WARNING, text, hot[1], hot[0][:KEY_SHOWN].decode(errors="backslashreplace"))
         return hot is not None
 
     def on_cancel(self, offset: int) -> None:
@@ -404,7 +404,7 @@ class Dispatcher:
         try:
             await self._writer.run()
         finally:
-            self.lines.report_omitted(is_last=True)
+            self.limited_log.report_omitted(is_last=True)
             if self._calls is not None:
                 self._calls.leave()
             self._retry_log.close()

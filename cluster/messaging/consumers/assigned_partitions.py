@@ -162,7 +162,7 @@ class AssignedPartitions:
                 await self._node.side_topics.create_retry_log(worker.source.group, worker.source.topic)
                 break
             except OttlaError as error:
-                self._node.lines.write(
+                self._node.limited_log.write(
                     logging.WARNING, "a partition cannot be read yet", partition=str(worker.source), reason=str(error)
                 )
                 self._note_error(worker, error)

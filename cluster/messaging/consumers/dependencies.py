@@ -39,7 +39,7 @@ class ConsumerDependencies(NamedTuple):
     join_limiter: JoinLimiter
     service_epoch: ServiceEpoch
     timetable: CoarseTimers
-    lines: RateLimitedLogger
+    limited_log: RateLimitedLogger
     authorizer: Authorizer
     counters: ConsumerCounters
 

@@ -199,7 +199,7 @@ class InFlightRecords:
             else:
                 call, record = new_call, buffered
             if record.headers and self.dispatcher.expire(record, call):
-                self.dispatcher.lines.write(logging.INFO, "the record at %d has expired", call.offset)
+                self.dispatcher.limited_log.write(logging.INFO, "the record at %d has expired", call.offset)
                 self._queue.counters.expired += 1
                 withheld += 1
             elif record.headers and self.dispatcher.give_up_placeholder(record):

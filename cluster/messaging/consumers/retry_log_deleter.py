@@ -242,14 +242,14 @@ class RetryLogDeleter:
             try:
                 await self._admin.change(THIS_BROKER, request, None)
             except OttlaError as error:
-                self._node.lines.write(
+                self._node.limited_log.write(
                     logging.INFO, "a retry log is not changed yet", topic=request.name, reason=str(error)
                 )
                 await asyncio.sleep(RETRY_S)
 
     def _log_failure(self, topic: TopicImage, error: Exception) -> None:
         reason = str(error) or f"no answer within {CLOSE_S:g} s"
-        self._node.lines.write(logging.INFO, "a retry log cannot be checked now", topic=topic.name, reason=reason)
+        self._node.limited_log.write(logging.INFO, "a retry log cannot be checked now", topic=topic.name, reason=reason)
 
 
 class _RetryLogReader:

@@ -64,7 +64,7 @@ class DeliveryContext:
         self.metadata_view = metadata_view
         self.clock = clock
         self.send_slots = asyncio.Semaphore(CONCURRENT_SENDS_MAX)
-        self.lines = RateLimitedLogger(log)
+        self.limited_log = RateLimitedLogger(log)
 
 
 class PartitionDelivery:

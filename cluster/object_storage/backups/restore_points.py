@@ -65,7 +65,7 @@ class RestorePoints:
         self._lock = asyncio.Lock()
         self._collections = asyncio.Queue[GarbageCollection](1)
         self._failures: dict[str, str] = {}
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
 
     def problems(self) -> list[str]:
         """Return why the last attempts have failed."""
@@ -255,7 +255,7 @@ class RestorePoints:
                 yield
         except OttlaError as error:
             self._failures[event] = str(error)
-            self._lines.write(logging.WARNING, event, reason=str(error))
+            self._limited_log.write(logging.WARNING, event, reason=str(error))
             raise
         else:
             self._failures.pop(event, None)

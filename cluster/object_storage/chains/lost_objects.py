@@ -29,7 +29,7 @@ class LostObjects:
     def __init__(self, node: StorageDependencies, stores: Stores) -> None:
         self._node = node
         self._stores = stores
-        self._lines = RateLimitedLogger(get_logger("object_storage"), LASTING_S)
+        self._limited_log = RateLimitedLogger(get_logger("object_storage"), LASTING_S)
 
     async def notes(self, url: str, cluster_id: str) -> list[LostOffsets]:
         """Return what a cluster has noted in a store, and what this cluster has noted in its own."""
@@ -117,7 +117,7 @@ class LostObjects:
         try:
             yield
         except ObjectStoreError as error:
-            self._lines.write(logging.WARNING, "notes of lost objects are not accessible", error=str(error))
+            self._limited_log.write(logging.WARNING, "notes of lost objects are not accessible", error=str(error))
 
     def _urls(self, url: str, is_own_object: bool) -> list[str]:
         """Return the stores that keep the notes about an object. Nothing is written to another cluster's store."""

@@ -48,7 +48,7 @@ class Retention:
         self._cuts = cuts
         self._store_check = store_check
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._clock_lags = WeakKeyDictionary[Partition, ClockLag]()
         """Those that are not committed yet."""
         node.housekeeping.on_clock_set.add(self._note_clock_lag)
@@ -81,7 +81,7 @@ class Retention:
         try:
             await self.delete_before(partition, offset)
         except OttlaError as error:
-            self._lines.write(logging.WARNING, "retention postponed", partition=partition.name, reason=str(error))
+            self._limited_log.write(logging.WARNING, "retention postponed", partition=partition.name, reason=str(error))
 
     def _rules(self, partition: Partition) -> RetentionRules:
         local, now_ms, end_offset = partition.log, self._node.trusted_wall_ms(), partition.high_watermark

@@ -118,7 +118,7 @@ class LeaderScheduler:
         self._progress: dict[Partition, _Progress] = {}
         self._running = Counter[Job]()
         self._interval_ms = 0
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
 
     async def run_jobs(self) -> None:
         """Run until cancelled."""
@@ -159,7 +159,7 @@ class LeaderScheduler:
                 if partition.role is role:
                     self._pause(progress, job, f"cannot {job.value}: {error}")
                     event = f"partition cannot {job.value}"
-                    self._lines.write(logging.WARNING, event, partition=partition.name, error=str(error))
+                    self._limited_log.write(logging.WARNING, event, partition=partition.name, error=str(error))
                     if job in (Job.CUT, self._precondition(partition)) and partition in cut.pending:
                         cut.report(partition, error)
             finally:

@@ -47,7 +47,7 @@ class RemoteReader:
         self._requested: list[tuple[Partition, int]] = []
         self._has_requests = asyncio.Event()
         self._slots = asyncio.Semaphore(DOWNLOADS_MAX)
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
 
     def read(
         self, partition: Partition, offset: int, max_bytes: int, *, min_one_batch: bool
@@ -100,7 +100,7 @@ class RemoteReader:
                     with self._errors.as_job_failure():
                         await self._load(partition, offset)
         except OttlaError as error:
-            self._lines.write(logging.WARNING, "remote read failed", partition=partition.name, error=str(error))
+            self._limited_log.write(logging.WARNING, "remote read failed", partition=partition.name, error=str(error))
             downloads[offset] = error
             partition.wake_readers()
             await asyncio.sleep(FAILURE_S)

@@ -50,7 +50,7 @@ class NodeLogins:
         self.passwords = PasswordVerifier(self.users)
         self.limiter = LoginLimiter(failures_per_s, clock)
         self.sessions = OpenSessions(clock)
-        self.failure_lines = RateLimitedLogger(log, LASTING_S)
+        self.limited_log = RateLimitedLogger(log, LASTING_S)
 
 
 class Authenticator:
@@ -154,7 +154,7 @@ class Authenticator:
         claimed = caller._replace(principal=error.principal)
         event = AuditEvent.of_caller(AuditKind.LOGIN_FAILED, claimed, mechanism=mechanism, detail=error.reason)
         self._node.audit.record_event(event)
-        self._node.failure_lines.write(
+        self._node.limited_log.write(
             logging.INFO, "login failed", peer=caller.host, listener=caller.listener, reason=error.reason
         )
 

@@ -20,10 +20,10 @@ class ShareAccess:
     table of required rights.
     """
 
-    def __init__(self, authorizer: Authorizer, metadata_view: MetadataView, lines: RateLimitedLogger) -> None:
+    def __init__(self, authorizer: Authorizer, metadata_view: MetadataView, limited_log: RateLimitedLogger) -> None:
         self.authorizer = authorizer
         self._metadata_view = metadata_view
-        self._lines = lines
+        self._limited_log = limited_log
 
     async def check_member(self, caller: Caller, request: str, group_id: str, member_id: str) -> None:
         """Check the request of a member."""
@@ -42,5 +42,5 @@ class ShareAccess:
             await require_level(self._metadata_view, SHARE_GROUPS_LEVEL, "share groups")
         except UnsupportedMetadataLevelError as error:
             # Some clients show a message of their own instead.
-            self._lines.write(logging.WARNING, "share group refused", reason=str(error))
+            self._limited_log.write(logging.WARNING, "share group refused", reason=str(error))
             raise

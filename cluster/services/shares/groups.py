@@ -47,14 +47,14 @@ class ShareGroupService:
         metadata: Metadata,
         access: ShareAccess,
         audit: GroupAudit,
-        lines: RateLimitedLogger,
+        limited_log: RateLimitedLogger,
     ) -> None:
         self._coordinators = coordinators
         self._states = states
         self._metadata = metadata
         self._access = access
         self._audit = audit
-        self._lines = lines
+        self._limited_log = limited_log
 
     def rights(self, caller: Caller, request: str) -> RequestAccess:
         """Return the caller's rights for a row in the table of required rights."""
@@ -95,7 +95,7 @@ class ShareGroupService:
         try:
             yield
         except GroupMaxSizeReachedError as error:
-            self._lines.write(logging.WARNING, "share group refused", group=group_id, reason=str(error))
+            self._limited_log.write(logging.WARNING, "share group refused", group=group_id, reason=str(error))
             raise
 
     def _committed(self, group_id: str) -> ShareGroupState:

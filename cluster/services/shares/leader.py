@@ -56,7 +56,7 @@ class LeaderDependencies(NamedTuple):
     settings: GroupSettingsSource
     clock: Clock
     counters: ShareCounters
-    lines: RateLimitedLogger
+    limited_log: RateLimitedLogger
     load_starts: asyncio.Semaphore
     """Limits the loads that begin in one iteration of the event loop: one request may need thousands."""
 
@@ -170,7 +170,7 @@ class SharePartitionLeader:
         return UnknownSharePartitionError(f"share group {self.key.group_id} has no state for {self.partition.name}")
 
     def _log(self, level: int, event: str, **fields: object) -> None:
-        self._node.lines.write(level, event, group=self.key.group_id, partition=self.partition.name, **fields)
+        self._node.limited_log.write(level, event, group=self.key.group_id, partition=self.partition.name, **fields)
 
     async def _load(self, *, has_change: bool) -> None:
         """Read the state, adjust it, and write it back. The write fences earlier leaders, and proves the read."""

@@ -143,7 +143,7 @@ class MarkerSender:
         self._coordinators = coordinators
         self._metadata_view = metadata_view
         self._leaders = rpc.register(WRITE_MARKERS, writer)
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._attempts = asyncio.Semaphore(MAX_CONCURRENT_TRANSACTIONS)
         self._changed = asyncio.Event()
         coordinators.runtime.on_loaded.add(self._changed.set)
@@ -165,7 +165,7 @@ class MarkerSender:
             try:
                 return await retry_with_backoff(attempt, REPORT_AFTER_S, retry_on=_ALL_ERRORS)
             except RetryTimeoutError as error:
-                self._lines.write(
+                self._limited_log.write(
                     logging.WARNING,
                     "transaction not complete yet",
                     transactional_id=decision.transactional_id,

@@ -11,15 +11,15 @@ from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogg
 
 @pytest.mark.virtual_time
 async def test_the_first_of_many_are_written_at_once_and_the_others_counted() -> None:
-    lines = RateLimitedLogger(structlog.get_logger())
+    limited_log = RateLimitedLogger(structlog.get_logger())
     with structlog.testing.capture_logs() as said:
         for number in range(25):
-            lines.write(logging.INFO, "removed", number=number)
-        lines.write(logging.ERROR, "failed")
+            limited_log.write(logging.INFO, "removed", number=number)
+        limited_log.write(logging.ERROR, "failed")
         assert len(said) == 11
         await asyncio.sleep(1.5)
         assert said[11:] == [{"event": "removed: 25 in all", "log_level": "info", "more": 15}]
-        lines.write(logging.INFO, "removed", number=25)
+        limited_log.write(logging.INFO, "removed", number=25)
         assert said[12]["number"] == 25
         await asyncio.sleep(1.5)
         assert len(said) == 13
@@ -27,11 +27,11 @@ async def test_the_first_of_many_are_written_at_once_and_the_others_counted() ->
 
 @pytest.mark.virtual_time
 async def test_a_repeated_line_is_written_once_in_its_window() -> None:
-    lines = RateLimitedLogger(structlog.get_logger(), LASTING_S)
+    limited_log = RateLimitedLogger(structlog.get_logger(), LASTING_S)
     with structlog.testing.capture_logs() as said:
         for _ in range(20):
             for partition in ("a-0", "a-1"):
-                lines.write(logging.WARNING, "disk full", partition=partition)
+                limited_log.write(logging.WARNING, "disk full", partition=partition)
             await asyncio.sleep(1)
         assert [each["partition"] for each in said] == ["a-0", "a-1"]
         await asyncio.sleep(LASTING_S)

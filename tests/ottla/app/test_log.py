@@ -112,10 +112,10 @@ def test_omitted_attempts_are_counted_without_a_later_failure(caplog: pytest.Log
 def test_only_a_node_omits_records_given_up_without_an_exception(
     caplog: pytest.LogCaptureFixture, in_app: bool
 ) -> None:
-    lines = RecordLogLines("orders-0", ManualClock(), in_app=in_app)
+    limited_log = RecordLogLines("orders-0", ManualClock(), in_app=in_app)
     for offset in range(50):
-        lines.write_given_up(offset, 1, "by hand")
-    lines.report_omitted(is_last=True)
+        limited_log.write_given_up(offset, 1, "by hand")
+    limited_log.report_omitted(is_last=True)
     assert caplog.text.count("is given up") == (50 if in_app else 20)
     assert ("30 more such lines" in caplog.text) != in_app
 
