@@ -149,7 +149,7 @@ class GrpcRelay:
         return inner
 
     def request_bytes(self, connection: "RelayedConnection", count: int) -> int:
-        """Record that a connection without a login holds `count` more bytes. Returns how many it may pass on at once."""
+        """Record that a connection without a login holds `count` more bytes. Returns how many it may pass on now."""
         granted = self._budget.request_bytes(connection, connection.address, count, asyncio.get_running_loop().time())
         self._schedule_turns()
         return granted

@@ -84,8 +84,8 @@ def planned(
             case Scenario.SHIFT:
                 if position.committed < 0:
                     raise OffsetResetError(
-                        f"{topic_partition.topic}-{topic_partition.partition} has no committed offset to shift: use another option, or "
-                        f"exclude this partition with --topic"
+                        f"{topic_partition.topic}-{topic_partition.partition} has no committed offset to shift: use "
+                        "another option, or exclude this partition with --topic"
                     )
                 after = position.committed + number
             case Scenario.TIME:

@@ -88,7 +88,8 @@ class Redriver:
                 raise
             raise NotRedrivableError(
                 f"dead letter {numbers[0]} cannot be redriven, because no app of group {self._group} has read "
-                f"{topic_partition.topic}-{topic_partition.partition}: start one with a handler for {topic_partition.topic}, and repeat the command"
+                f"{topic_partition.topic}-{topic_partition.partition}: start one with a handler for "
+                f"{topic_partition.topic}, and repeat the command"
             ) from error
         await self.read_on()
         by_key: defaultdict[bytes | int, list[DeadLetterEntry]] = defaultdict(list)

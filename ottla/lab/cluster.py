@@ -551,7 +551,8 @@ class Cluster:
         state = self._partitions().get(topic_partition)
         if state is None:
             raise UnknownPartitionError(
-                f"there is no partition {topic_partition.partition} of topic {topic_partition.topic!r}; `topic(partitions=...)` creates it"
+                f"there is no partition {topic_partition.partition} of topic {topic_partition.topic!r}; "
+                "`topic(partitions=...)` creates it"
             )
         return state
 

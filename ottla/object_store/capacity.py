@@ -101,7 +101,7 @@ class Capacity:
         link.bytes_per_s = max(link.bytes_per_s, measured, BYTES_PER_S_MIN)
 
     def throttled(self, attempt: Attempt, now_s: float) -> float:
-        """Record that the store has refused a request because of its load. Returns the pause before the next attempt."""
+        """Record that the store has refused a request because of its load. Returns the pause before a retry."""
         self.answered_s = now_s
         # The attempts that were in flight together count as one signal.
         if attempt.began_s > self._halved_s:
@@ -111,7 +111,7 @@ class Capacity:
         return pause_s
 
     def timed_out(self, attempt: Attempt) -> bool:
-        """Record that an attempt took too long. Returns whether the store has answered others, so that it is not down."""
+        """Record that an attempt took too long. Returns whether the store has answered others, and so is not down."""
         link, is_answering = attempt.link, self.answered_s > attempt.began_s
         if is_answering and attempt.size > SMALL_BYTES:
             link.bytes_per_s = max(min(link.bytes_per_s, link.in_flight_bytes / attempt.timeout_s) / 2, BYTES_PER_S_MIN)

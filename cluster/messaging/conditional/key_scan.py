@@ -69,14 +69,15 @@ class KeyScan:
         self._scanned_records += max(header.records_count, 1)
         if self._scanned_records > SCAN_RECORDS_MAX or self.scanned_bytes > SCAN_BYTES_MAX:
             raise CursorTooOldError(
-                f"{self._partition_name} has more than {SCAN_RECORDS_MAX:,} records or {SCAN_BYTES_MAX >> 20} MiB after the "
-                f"cursor's offset {self._position}"
+                f"{self._partition_name} has more than {SCAN_RECORDS_MAX:,} records or {SCAN_BYTES_MAX >> 20} MiB "
+                f"after the cursor's offset {self._position}"
             )
         if header.is_control:
             if self.has_gaps:
                 # They may have made another attempt of this request fail with ABORTED.
                 raise CursorTooOldError(
-                    f"compaction may have removed aborted records of {self._partition_name} after offset {self._position}"
+                    f"compaction may have removed aborted records of {self._partition_name} after offset "
+                    f"{self._position}"
                 )
             return None
         try:

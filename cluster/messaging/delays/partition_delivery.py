@@ -253,7 +253,7 @@ class PartitionDelivery:
         self._done([first])
 
     def _log_warning(self, event: str, reason: str) -> None:
-        self._context.lines.write(
+        self._context.limited_log.write(
             logging.WARNING, event, topic=self._target.topic, partition=self._target.partition, reason=reason
         )
 

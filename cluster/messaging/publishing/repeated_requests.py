@@ -55,8 +55,8 @@ async def check_same(stored: Buffer, sent: Buffer, partition_name: str) -> None:
 
 def _reused(partition_name: str) -> InvalidRecordError:
     return InvalidRecordError(
-        f"an earlier request with this id contained other records for {partition_name}, and these were not stored: give each "
-        f"request its own id"
+        f"an earlier request with this id contained other records for {partition_name}, and these were not stored: "
+        "give each request its own id"
     )
 
 

@@ -46,7 +46,7 @@ class BrokerDeaths:
         self._knows_restart = True
 
     def note_heartbeat(self, node_id: int) -> bool:
-        """Record that a broker is alive, even if its lease had expired. Returns whether any other waits to be fenced."""
+        """Record that a broker is alive, even if its lease had expired. Returns whether others wait to be fenced."""
         if (death := self._deaths.get(node_id)) and death[1] is Cause.EXPIRED:
             del self._deaths[node_id]
         return bool(self._deaths)

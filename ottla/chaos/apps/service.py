@@ -51,7 +51,7 @@ LOOK_EVERY_S = 0.02
 BACKLOG_S = 0.25
 """Half of a burst must be left in each partition after this time, so that the rest outlasts the start of a fault."""
 STREAM_STEP, STREAM_START_S, STREAM_S = 10, 10.0, 1.5
-"""A stream has this many inputs in each step, may need this long until the first are accepted, and then lasts this long."""
+"""For a stream: its inputs in each step, how long the first may take to be accepted, and how long it then lasts."""
 MOMENT_WAIT_S: dict[FaultMoment, float] = {"after a commit": 26.0, "before a commit": 8.0, "during work": 8.0}
 """The backlog grows for up to six seconds. The first limit leaves time for two commits after SKIP_COMMITS_S."""
 USUAL_OBSTACLES: dict[FaultMoment, str] = {

@@ -32,7 +32,7 @@ from ottla.wire.schema import Request
 
 RETRIED_IN_TRANSACTIONS = RETRIED | {ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.UNSTABLE_OFFSET_COMMIT}
 WITHHELD_SHARE = 0.1
-"""This share of the late requests have not arrived before; the others are repeated."""
+"""This share of the late requests has not arrived before; the others are repeated."""
 LATE_REQUESTS_MAX = 8
 
 T = TypeVar("T")

@@ -179,7 +179,8 @@ class PartitionReader:
         position = self.positions.get(topic_partition)
         if position is None:
             raise ClientError(
-                f"{topic_partition.topic}-{topic_partition.partition} is not assigned to this consumer; call assign or subscribe first"
+                f"{topic_partition.topic}-{topic_partition.partition} is not assigned to this consumer; call assign "
+                "or subscribe first"
             )
         return position
 
@@ -291,7 +292,7 @@ class PartitionReader:
             raise self._errors.pop(next(iter(self._errors)))
 
     def fail(self, error: Exception, topic_partition: TopicPartition | None = None) -> None:
-        """Let a poll raise this error. One about the position in partition `topic_partition` ends with that position."""
+        """Let a poll raise this error. One about the position in `topic_partition` ends with that position."""
         self._errors[topic_partition] = error
         self.arrived.set()
 
@@ -462,8 +463,8 @@ class PartitionReader:
             elif self.positions.get(topic_partition) is position:
                 self.fail(
                     NoOffsetError(
-                        f"the group has no committed offset for {topic_partition.topic}-{topic_partition.partition}, auto_offset_reset is "
-                        f"'error': call seek, commit an offset, or use 'earliest' or 'latest'"
+                        f"the group has no committed offset for {topic_partition.topic}-{topic_partition.partition}, "
+                        "auto_offset_reset is 'error': call seek, commit an offset, or use 'earliest' or 'latest'"
                     ),
                     topic_partition,
                 )

@@ -155,8 +155,8 @@ class RetryOperations:
             )
             if retry is None:
                 raise ResourceNotFoundError(
-                    f"offset {request.offset} of {topic_partition.topic}-{topic_partition.partition} is no longer waiting for a retry: "
-                    "the handler has processed it, or it is a dead letter"
+                    f"offset {request.offset} of {topic_partition.topic}-{topic_partition.partition} is no longer "
+                    "waiting for a retry: the handler has processed it, or it is a dead letter"
                 )
             if retry.place.among_dead_letters:
                 record = await DeadLetterTopic(access.logs, group).record(retry.place.at)
