@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from ottla.cli.terminal import as_line, echo
-from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
+from ottla.client.group_description import GroupDescription, MemberDescription, PartitionDescription
 from ottla.client.records import TopicPartition
 
 
-def print_group(facts: GroupFacts, why: list[str], part: str, *, verbose: bool) -> None:
+def print_group(facts: GroupDescription, why: list[str], part: str, *, verbose: bool) -> None:
     """Print a group as a table, and an explanation of its progress. part: offsets, members or state."""
     if part == "members":
         _members(facts, verbose=verbose)
@@ -23,7 +23,7 @@ def print_group(facts: GroupFacts, why: list[str], part: str, *, verbose: bool) 
     echo("")
 
 
-def _state(facts: GroupFacts) -> None:
+def _state(facts: GroupDescription) -> None:
     more = ["EPOCH", "TARGET-EPOCH"] if facts.is_consumer else []
     _columns(
         ["GROUP", "TYPE", "COORDINATOR", "ASSIGNOR", "STATE", *more, "#MEMBERS", "LAG", "RETRIES"],
@@ -43,7 +43,7 @@ def _state(facts: GroupFacts) -> None:
     )
 
 
-def _offsets(facts: GroupFacts, *, verbose: bool) -> None:
+def _offsets(facts: GroupDescription, *, verbose: bool) -> None:
     more = ["LEADER-EPOCH", "START-OFFSET", "LEADER"] if verbose else []
     _columns(
         [
@@ -78,7 +78,7 @@ def _offsets(facts: GroupFacts, *, verbose: bool) -> None:
     )
 
 
-def _start_offsets(facts: GroupFacts, *, verbose: bool) -> None:
+def _start_offsets(facts: GroupDescription, *, verbose: bool) -> None:
     more, member_counts = ["LOG-START-OFFSET", "LEADER"] if verbose else [], facts.member_counts
     _columns(
         ["GROUP", "TYPE", "TOPIC", "PARTITION", "START-OFFSET", "LOG-END-OFFSET", "LAG", *more, "#MEMBERS"],
@@ -98,7 +98,7 @@ def _start_offsets(facts: GroupFacts, *, verbose: bool) -> None:
     )
 
 
-def _members(facts: GroupFacts, *, verbose: bool) -> None:
+def _members(facts: GroupDescription, *, verbose: bool) -> None:
     epoch = ["PROTOCOL", "EPOCH"] if facts.is_consumer else []
     more = ["ASSIGNMENT", *(["TARGET"] if facts.is_consumer else [])] if verbose else []
     _columns(
@@ -119,7 +119,7 @@ def _members(facts: GroupFacts, *, verbose: bool) -> None:
     )
 
 
-def _assignments(member: MemberFacts, facts: GroupFacts, *, verbose: bool) -> tuple[str, ...]:
+def _assignments(member: MemberDescription, facts: GroupDescription, *, verbose: bool) -> tuple[str, ...]:
     if not verbose:
         return ()
     has = _assignment(member.partitions)
@@ -133,7 +133,7 @@ def _assignment(partitions: Sequence[TopicPartition]) -> str:
     return ", ".join(f"{topic}({','.join(numbers)})" for topic, numbers in topics.items()) or "-"
 
 
-def _reader(member: MemberFacts | None) -> tuple[str, str, str]:
+def _reader(member: MemberDescription | None) -> tuple[str, str, str]:
     if member is None:
         return "-", "-", "-"
     return member.member_id, member.host, member.client_id
@@ -152,7 +152,7 @@ def _known(number: int) -> int | None:
     return number if number >= 0 else None
 
 
-def as_json(facts: GroupFacts, why: list[str]) -> dict[str, Any]:
+def as_json(facts: GroupDescription, why: list[str]) -> dict[str, Any]:
     """Return all data about a group."""
     return {
         "group": facts.group_id,
@@ -189,7 +189,7 @@ def _names(partitions: Sequence[TopicPartition]) -> list[str]:
     return [f"{topic}-{partition}" for topic, partition in partitions]
 
 
-def _partition(partition: PartitionFacts) -> dict[str, Any]:
+def _partition(partition: PartitionDescription) -> dict[str, Any]:
     return {
         "topic": partition.topic_partition.topic,
         "partition": partition.topic_partition.partition,

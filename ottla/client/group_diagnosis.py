@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Callable, Iterable, Sequence
 
-from ottla.client.group_facts import GroupFacts, PartitionFacts, TransactionFacts
+from ottla.client.group_description import GroupDescription, PartitionDescription, TransactionDescription
 from ottla.client.records import TopicPartition
 from ottla.common.wording import counted
 
@@ -14,12 +14,12 @@ COMMITS_EVERY_S = 5
 """The default auto.commit.interval.ms of Kafka clients. A shorter measurement may see no commit of an active member."""
 
 
-def diagnose(group: GroupFacts, earlier: GroupFacts | None = None) -> list[str]:
+def diagnose(group: GroupDescription, earlier: GroupDescription | None = None) -> list[str]:
     """Return at least one sentence. `earlier`: a previous state of the group, to measure its progress."""
     return findings(group, earlier) or [_plain(group)]
 
 
-def findings(group: GroupFacts, earlier: GroupFacts | None) -> list[str]:
+def findings(group: GroupDescription, earlier: GroupDescription | None) -> list[str]:
     """Return the sentences of `diagnose`, but none for a group about which there is nothing special to say."""
     rules: list[Callable[[], Iterable[str]]] = [
         lambda: _no_members(group),
@@ -50,7 +50,7 @@ def findings(group: GroupFacts, earlier: GroupFacts | None) -> list[str]:
     return [sentence for rule in rules for sentence in rule()]
 
 
-def _no_members(group: GroupFacts) -> Iterable[str]:
+def _no_members(group: GroupDescription) -> Iterable[str]:
     if group.members or group.state not in ("Empty", "Dead"):
         return
     since = _state_age(group)
@@ -67,7 +67,7 @@ def _no_members(group: GroupFacts) -> Iterable[str]:
         yield f"The group has no members{since}, and no lag."
 
 
-def _rebalancing(group: GroupFacts) -> Iterable[str]:
+def _rebalancing(group: GroupDescription) -> Iterable[str]:
     if group.state not in REBALANCING:
         return
     since, alone = _state_age(group), len(group.members) == 1
@@ -87,7 +87,7 @@ def _rebalancing(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def _assigning(group: GroupFacts) -> Iterable[str]:
+def _assigning(group: GroupDescription) -> Iterable[str]:
     if group.state == "Assigning":
         yield (
             f"The group epoch is {group.epoch}, the assignment epoch {group.assignment_epoch}: the next heartbeat "
@@ -95,7 +95,7 @@ def _assigning(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def _reconciling(group: GroupFacts) -> Iterable[str]:
+def _reconciling(group: GroupDescription) -> Iterable[str]:
     if group.state != "Reconciling":
         return
     holding = [(member, sorted(set(member.partitions) - set(member.target or ()))) for member in group.members]
@@ -111,8 +111,8 @@ def _reconciling(group: GroupFacts) -> Iterable[str]:
         yield f"{names} {_has_or_have(behind)} not received epoch {group.assignment_epoch} yet."
 
 
-def _open_transactions(group: GroupFacts) -> Iterable[str]:
-    waiting: dict[object, tuple[TransactionFacts, list[PartitionFacts]]] = {}
+def _open_transactions(group: GroupDescription) -> Iterable[str]:
+    waiting: dict[object, tuple[TransactionDescription, list[PartitionDescription]]] = {}
     for position in group.partitions:
         if (transaction := position.waits_for) is not None:
             key = transaction.transactional_id or transaction, transaction.topic == position.topic_partition.topic
@@ -126,7 +126,7 @@ def _open_transactions(group: GroupFacts) -> Iterable[str]:
         yield f"{_named(others)} {_is_or_are(others)} held up by newer transactions."
 
 
-def _transaction_text(transaction: TransactionFacts) -> str:
+def _transaction_text(transaction: TransactionDescription) -> str:
     name, age = transaction.transactional_id, _span(transaction.age_ms)
     producer = f" of producer {transaction.producer_id}" if transaction.producer_id >= 0 else ""
     if transaction.hanging:
@@ -150,7 +150,7 @@ def _transaction_text(transaction: TransactionFacts) -> str:
     )
 
 
-def _retrying(group: GroupFacts) -> Iterable[str]:
+def _retrying(group: GroupDescription) -> Iterable[str]:
     waiting, due_ms, is_outage = group.retries
     if not waiting:
         return
@@ -166,7 +166,7 @@ def _retrying(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def _gone_topics(group: GroupFacts) -> Iterable[str]:
+def _gone_topics(group: GroupDescription) -> Iterable[str]:
     topics = sorted({partition.topic_partition.topic for partition in group.partitions if not partition.exists})
     if topics:
         yield (
@@ -179,7 +179,7 @@ def _options(topics: Sequence[str]) -> str:
     return " ".join(f"--topic {topic}" for topic in topics)
 
 
-def _leaderless(group: GroupFacts) -> Iterable[str]:
+def _leaderless(group: GroupDescription) -> Iterable[str]:
     leaderless = [partition for partition in group.partitions if partition.exists and partition.leader < 0]
     if leaderless:
         yield (
@@ -188,7 +188,7 @@ def _leaderless(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def _beyond_end(group: GroupFacts) -> Iterable[str]:
+def _beyond_end(group: GroupDescription) -> Iterable[str]:
     beyond = [partition for partition in group.partitions if 0 <= partition.end < partition.committed]
     topics = sorted({partition.topic_partition.topic for partition in beyond})
     if beyond:
@@ -199,7 +199,7 @@ def _beyond_end(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def _before_start(group: GroupFacts) -> Iterable[str]:
+def _before_start(group: GroupDescription) -> Iterable[str]:
     expired = [partition for partition in group.partitions if 0 <= partition.committed < partition.start]
     if expired:
         lost = sum(partition.start - partition.committed for partition in expired)
@@ -210,7 +210,7 @@ def _before_start(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def _unread(group: GroupFacts) -> Iterable[str]:
+def _unread(group: GroupDescription) -> Iterable[str]:
     if group.state != "Stable":
         return
     unread = [
@@ -224,7 +224,7 @@ def _unread(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def _share_partitions(group: GroupFacts) -> Iterable[str]:
+def _share_partitions(group: GroupDescription) -> Iterable[str]:
     if unknown := [partition for partition in group.partitions if partition.committed < 0 <= partition.leader]:
         yield f"The start offset of {_named(unknown)} is unavailable: see `ottla cluster check`."
     member_counts = group.member_counts
@@ -235,7 +235,7 @@ def _share_partitions(group: GroupFacts) -> Iterable[str]:
         yield f"No member reads {_named(unread)}, where the lag is {sum(partition.lag or 0 for partition in unread)}."
 
 
-def _never_committed(group: GroupFacts) -> Iterable[str]:
+def _never_committed(group: GroupDescription) -> Iterable[str]:
     if group.state != "Stable":
         return
     uncommitted = [
@@ -253,7 +253,7 @@ def _never_committed(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def progress_findings(group: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
+def progress_findings(group: GroupDescription, earlier: GroupDescription | None) -> Iterable[str]:
     """Yield those sentences of `findings` that say how fast the group commits, or that it does not."""
     if group.state != "Stable" or not any(
         partition.lag and partition.waits_for is None for partition in group.partitions
@@ -279,7 +279,7 @@ def progress_findings(group: GroupFacts, earlier: GroupFacts | None) -> Iterable
         )
 
 
-def _rates(group: GroupFacts, earlier: GroupFacts, *, is_explained: bool) -> Iterable[str]:
+def _rates(group: GroupDescription, earlier: GroupDescription, *, is_explained: bool) -> Iterable[str]:
     """is_explained: another sentence already explains why nothing is committed."""
     seconds = (group.now_ms - earlier.now_ms) / 1000
     before = {partition.topic_partition: partition for partition in earlier.partitions}
@@ -310,7 +310,7 @@ def _rates(group: GroupFacts, earlier: GroupFacts, *, is_explained: bool) -> Ite
         )
 
 
-def _unmoved(group: GroupFacts, seconds: float, arrived: float) -> str:
+def _unmoved(group: GroupDescription, seconds: float, arrived: float) -> str:
     """Explain why nothing was committed between two measurements."""
     if group.is_share:
         return (
@@ -327,7 +327,7 @@ def _unmoved(group: GroupFacts, seconds: float, arrived: float) -> str:
     )
 
 
-def _idle_members(group: GroupFacts) -> Iterable[str]:
+def _idle_members(group: GroupDescription) -> Iterable[str]:
     idle = [member for member in group.members if not member.partitions]
     if group.state == "Stable" and idle and group.partitions:
         read = sum(partition.member is not None for partition in group.partitions)
@@ -338,18 +338,18 @@ def _idle_members(group: GroupFacts) -> Iterable[str]:
         )
 
 
-def _at_the_end(group: GroupFacts) -> Iterable[str]:
+def _at_the_end(group: GroupDescription) -> Iterable[str]:
     known = [partition for partition in group.partitions if partition.lag is not None]
     if group.state == "Stable" and known and len(known) == len(group.partitions) and not group.lag:
         yield "The group has no lag."
 
 
-def _waits(group: GroupFacts) -> str:
+def _waits(group: GroupDescription) -> str:
     count = sum(bool(partition.lag) for partition in group.partitions)
     return f"{counted(group.lag, 'record is', 'records are')} waiting in {counted(count, 'partition')}"
 
 
-def _plain(group: GroupFacts) -> str:
+def _plain(group: GroupDescription) -> str:
     if group.state != "Stable":
         return f"The group is {group.state}."
     if not group.partitions:
@@ -358,7 +358,7 @@ def _plain(group: GroupFacts) -> str:
     return f"The group is consuming: {_waits(group)}."
 
 
-def _state_age(group: GroupFacts) -> str:
+def _state_age(group: GroupDescription) -> str:
     if group.since_ms < 0 or group.now_ms < group.since_ms:
         return ""
     return f" (for {_span(group.now_ms - group.since_ms)})"
@@ -372,13 +372,13 @@ def _span(milliseconds: int) -> str:
     return f"{seconds} s"
 
 
-def _member_text(partition: PartitionFacts) -> str:
+def _member_text(partition: PartitionDescription) -> str:
     assert partition.member is not None
     member = partition.member
     return f"member {member.instance_id or member.member_id} at {member.host.lstrip('/')}"
 
 
-def _named(partitions: Sequence[PartitionFacts]) -> str:
+def _named(partitions: Sequence[PartitionDescription]) -> str:
     return _listed([_name(partition.topic_partition) for partition in partitions])
 
 

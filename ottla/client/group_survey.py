@@ -7,7 +7,13 @@ import grpc.aio
 from ottla.client.admin import Admin
 from ottla.client.consumer_protocol import decode_assignment, read_partitions
 from ottla.client.errors import BrokerError
-from ottla.client.group_facts import SHARE, GroupFacts, MemberFacts, PartitionFacts, TransactionFacts
+from ottla.client.group_description import (
+    SHARE,
+    GroupDescription,
+    MemberDescription,
+    PartitionDescription,
+    TransactionDescription,
+)
 from ottla.client.offsets import OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
@@ -20,7 +26,7 @@ PENDING_MS = 5000
 """A group that commits in transactions nearly always has pending offsets. Only older ones hold it up."""
 
 
-async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
+async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupDescription:
     """Return the state of a group. Raises BrokerError GROUP_ID_NOT_FOUND, NoBrokerError.
 
     Args:
@@ -33,7 +39,7 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
     group_partitions = sorted({*committed, *readers})
     coordinator = await admin.coordinator(group_id)
     positions = await partitions(admin, group_partitions, committed, {} if described.type == SHARE else readers)
-    return GroupFacts(
+    return GroupDescription(
         group_id=group_id,
         state=described.state,
         kind=described.type,
@@ -52,8 +58,8 @@ async def partitions(
     admin: Admin,
     requested: Sequence[TopicPartition],
     committed: Mapping[TopicPartition, OffsetAndMetadata | None],
-    readers: Mapping[TopicPartition, MemberFacts],
-) -> tuple[PartitionFacts, ...]:
+    readers: Mapping[TopicPartition, MemberDescription],
+) -> tuple[PartitionDescription, ...]:
     """Return the state of partitions, including those without a leader or topic."""
     topics = await _topics(admin, {partition.topic for partition in requested})
     leaders = {
@@ -67,7 +73,7 @@ async def partitions(
     for topic_partition in requested:
         position = committed.get(topic_partition)
         facts.append(
-            PartitionFacts(
+            PartitionDescription(
                 topic_partition=topic_partition,
                 committed=-1 if position is None else position.offset,
                 committed_ms=-1 if position is None else position.commit_timestamp_ms,
@@ -85,8 +91,8 @@ async def partitions(
 
 
 async def _with_transactions(
-    admin: Admin, group_id: str, coordinator: int, positions: Sequence[PartitionFacts]
-) -> tuple[PartitionFacts, ...]:
+    admin: Admin, group_id: str, coordinator: int, positions: Sequence[PartitionDescription]
+) -> tuple[PartitionDescription, ...]:
     """Add what follows the committed offsets that are not at the end."""
     by_name = {position.topic_partition: position for position in positions}
     by_node: dict[int, dict[tuple[str, int], int]] = {}
@@ -105,7 +111,9 @@ async def _with_transactions(
             raise
         for answer in answers:
             position = by_name[TopicPartition(answer.topic, answer.partition)]
-            transaction = TransactionFacts(*(getattr(answer.waits_for, field) for field in TransactionFacts._fields))
+            transaction = TransactionDescription(
+                *(getattr(answer.waits_for, field) for field in TransactionDescription._fields)
+            )
             if transaction.topic == answer.topic or transaction.age_ms >= PENDING_MS:
                 position = position._replace(waits_for=transaction)
             by_name[position.topic_partition] = position._replace(
@@ -138,9 +146,9 @@ async def _topics(admin: Admin, names: Collection[str]) -> list[admin_pb2.Topic]
     return topics
 
 
-def _member(group: groups_pb2.DescribedGroup, member: groups_pb2.DescribedMember) -> MemberFacts:
+def _member(group: groups_pb2.DescribedGroup, member: groups_pb2.DescribedMember) -> MemberDescription:
     assigned = read_partitions(group.protocol_type, member.assignment)
-    facts = MemberFacts(member.member_id, member.group_instance_id, member.client_id, member.host, assigned)
+    facts = MemberDescription(member.member_id, member.group_instance_id, member.client_id, member.host, assigned)
     if group.type == SHARE:
         return facts._replace(protocol=SHARE, partitions=decode_assignment(member.assignment))
     if group.type != KIP_848:

@@ -8,8 +8,8 @@ from ottla.client.admin import Admin
 from ottla.client.channels import brokers
 from ottla.client.consumer import Consumer
 from ottla.client.errors import BrokerError
+from ottla.client.group_description import GroupDescription
 from ottla.client.group_diagnosis import diagnose
-from ottla.client.group_facts import GroupFacts
 from ottla.client.group_survey import bounds, survey
 from ottla.client.json_records import JsonRecord
 from ottla.client.producer import Producer
@@ -91,7 +91,7 @@ class Clients:
                 records += await consumer.poll(POLL_S, max_records=max_records)
         return records
 
-    async def group(self, group_id: str) -> GroupFacts | None:
+    async def group(self, group_id: str) -> GroupDescription | None:
         """Describe a group. Returns None when no group has that name."""
         try:
             return await survey(self.admin, group_id, time.time_ns() // 1_000_000)

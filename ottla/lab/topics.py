@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import Protocol
 
-from ottla.client.group_facts import GroupFacts
+from ottla.client.group_description import GroupDescription
 from ottla.client.json_records import JsonRecord
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.lab.waiting import TimedOutError
@@ -32,7 +32,7 @@ class TopicClient(Protocol):
         """
         ...
 
-    async def group(self, group_id: str) -> GroupFacts | None:
+    async def group(self, group_id: str) -> GroupDescription | None:
         """Describe a group. Returns None when no group has that name."""
         ...
 

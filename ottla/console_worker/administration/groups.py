@@ -6,8 +6,8 @@ from collections import OrderedDict, deque
 from msgspec import Struct
 
 from ottla.client.admin import Admin
+from ottla.client.group_description import GroupDescription, MemberDescription
 from ottla.client.group_diagnosis import COMMITS_EVERY_S, diagnose, findings, progress_findings
-from ottla.client.group_facts import GroupFacts, MemberFacts
 from ottla.client.group_survey import survey
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.cluster.console.routes import route
@@ -72,9 +72,9 @@ class GroupSamples:
     """Keeps earlier states of the groups that somebody looks at, to measure their progress."""
 
     def __init__(self) -> None:
-        self._samples: OrderedDict[tuple[str, str], deque[GroupFacts]] = OrderedDict()
+        self._samples: OrderedDict[tuple[str, str], deque[GroupDescription]] = OrderedDict()
 
-    def exchange_sample(self, principal: str, group: GroupFacts) -> GroupFacts | None:
+    def exchange_sample(self, principal: str, group: GroupDescription) -> GroupDescription | None:
         """Keep a state, and return one that is old enough for a comparison, if any. Users see different partitions."""
         samples = self._samples.pop((principal, group.group_id), None) or deque(maxlen=SAMPLES_KEPT)
         self._samples[principal, group.group_id] = samples
@@ -123,14 +123,14 @@ class GroupOperations:
         return ChangeResult()
 
 
-def _member(member: MemberFacts) -> GroupMemberView:
+def _member(member: MemberDescription) -> GroupMemberView:
     partitions: dict[str, list[int]] = {}
     for topic, partition in sorted(member.partitions):
         partitions.setdefault(topic, []).append(partition)
     return GroupMemberView(member.member_id, member.instance_id, member.client_id, member.host.lstrip("/"), partitions)
 
 
-def _positions(group: GroupFacts) -> list[GroupPosition]:
+def _positions(group: GroupDescription) -> list[GroupPosition]:
     return [
         GroupPosition(
             topic=partition.topic_partition.topic,

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, ConsumerGroupType
 from confluent_kafka.admin import AdminClient, MemberAssignment, MemberDescription  # type: ignore[attr-defined]
 
-from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
+from ottla.client.group_description import GroupDescription, MemberDescription, PartitionDescription
 from ottla.client.kafka.errors import retry_while_unavailable
 from ottla.client.records import TopicPartition
 from ottla.lab.outside.partitions import EARLIEST, LATEST, Partitions, completed
@@ -33,10 +33,10 @@ class Groups:
         self._admin = admin
         self._partitions = partitions
 
-    async def facts(self, group_id: str) -> GroupFacts | None:
+    async def facts(self, group_id: str) -> GroupDescription | None:
         """Describe a group. Returns None when it does not exist. The epochs of KIP-848 groups are unknown."""
 
-        async def attempt() -> GroupFacts | None:
+        async def attempt() -> GroupDescription | None:
             subject = f"group {group_id}"
             groups = self._admin.describe_consumer_groups([group_id], request_timeout=ATTEMPT_TIMEOUT_S)
             description = await completed(groups[group_id], subject)
@@ -48,7 +48,7 @@ class Groups:
             committed = {TopicPartition(position.topic, position.partition): position.offset for position in positions}
             kind = "consumer" if description.type is ConsumerGroupType.CONSUMER else "classic"
             members = tuple(_member(kind, position) for position in description.members)
-            return GroupFacts(
+            return GroupDescription(
                 group_id,
                 STATES[description.state],
                 kind,
@@ -63,8 +63,8 @@ class Groups:
         return await retry_while_unavailable(attempt)
 
     async def _facts(
-        self, committed: dict[TopicPartition, int], members: Iterable[MemberFacts]
-    ) -> tuple[PartitionFacts, ...]:
+        self, committed: dict[TopicPartition, int], members: Iterable[MemberDescription]
+    ) -> tuple[PartitionDescription, ...]:
         readers = {topic_partition: member for member in members for topic_partition in member.partitions}
         partitions = sorted({*committed, *readers})
         leaders = await self._partitions.known({key.topic for key in partitions})
@@ -72,7 +72,7 @@ class Groups:
         begins = await self._partitions.offsets(led, EARLIEST)
         ends = await self._partitions.offsets(led, LATEST)
         return tuple(
-            PartitionFacts(
+            PartitionDescription(
                 topic_partition,
                 committed.get(topic_partition, -1),
                 -1,
@@ -86,8 +86,8 @@ class Groups:
         )
 
 
-def _member(kind: str, member: MemberDescription) -> MemberFacts:
-    return MemberFacts(
+def _member(kind: str, member: KafkaMemberDescription) -> MemberDescription:
+    return MemberDescription(
         member.member_id,
         member.group_instance_id or "",
         member.client_id,

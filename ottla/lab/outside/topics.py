@@ -11,8 +11,8 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 from ottla.client.errors import NoBrokerError
+from ottla.client.group_description import GroupDescription
 from ottla.client.group_diagnosis import diagnose
-from ottla.client.group_facts import GroupFacts
 from ottla.client.json_records import JsonRecord
 from ottla.client.kafka.client import REQUEST_TIMEOUT_S, KafkaClient
 from ottla.client.kafka.errors import retry_while_unavailable
@@ -80,7 +80,7 @@ class OutsideTopics:
         """Return the first `count` records of a topic, or all current ones for None."""
         return await self._partitions.read(topic, count, timeout_s)
 
-    async def group(self, group_id: str) -> GroupFacts | None:
+    async def group(self, group_id: str) -> GroupDescription | None:
         """Describe a group. Returns None when it does not exist."""
         return await self._groups.facts(group_id)
 

@@ -11,8 +11,8 @@ import pytest
 from ottla import sync
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError, RecordTooLargeError
+from ottla.client.group_description import GroupDescription, PartitionDescription
 from ottla.client.group_diagnosis import diagnose
-from ottla.client.group_facts import GroupFacts, PartitionFacts
 from ottla.client.records import TopicPartition
 from ottla.client.stray_logs import prepare_target
 from ottla.local.cluster import LocalCluster
@@ -82,8 +82,8 @@ def test_commands_recommended_by_a_group_diagnosis_work(ottla: Ottla) -> None:
         assert ottla(f"consume {topic} --group readers -n 3").out == "1\n2\n3\n"
         where = TopicPartition(topic, 0)
         end, leader = (1, 1) if exists else (-1, -1)
-        partitions.append(PartitionFacts(where, 3, 0, 0, end, leader, exists=exists))
-    facts = GroupFacts("readers", "Empty", "classic", "", 1, (), tuple(partitions), 0, 0)
+        partitions.append(PartitionDescription(where, 3, 0, 0, end, leader, exists=exists))
+    facts = GroupDescription("readers", "Empty", "classic", "", 1, (), tuple(partitions), 0, 0)
     commands = follow(ottla, " ".join(diagnose(facts)))
     assert {each.split()[1] for each in commands} == {"delete-offsets", "reset-offsets"}
     (left,) = ottla("groups describe readers --json").facts

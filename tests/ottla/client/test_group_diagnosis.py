@@ -2,14 +2,14 @@
 
 import pytest
 
+from ottla.client.group_description import GroupDescription, MemberDescription, PartitionDescription
 from ottla.client.group_diagnosis import diagnose
-from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
 from ottla.client.records import TopicPartition
 from ottla.retries.core.retry_summary import RetrySummary
 
 NOW_MS = 1_800_000_000_000
-MEMBER = MemberFacts("c-1", "", "c", "/10.0.0.7", (TopicPartition("orders", 0),))
-IDLE = MemberFacts("c-2", "", "c", "/10.0.0.8", ())
+MEMBER = MemberDescription("c-1", "", "c", "/10.0.0.7", (TopicPartition("orders", 0),))
+IDLE = MemberDescription("c-2", "", "c", "/10.0.0.8", ())
 
 
 def _partition(
@@ -19,11 +19,11 @@ def _partition(
     start: int = 0,
     leader: int = 1,
     exists: bool = True,
-    member: MemberFacts | None = MEMBER,
+    member: MemberDescription | None = MEMBER,
     age_s: int = 1,
     number: int = 0,
-) -> PartitionFacts:
-    return PartitionFacts(
+) -> PartitionDescription:
+    return PartitionDescription(
         TopicPartition("orders", number),
         committed,
         NOW_MS - age_s * 1000 if committed >= 0 else -1,
@@ -36,13 +36,15 @@ def _partition(
 
 
 def _group(
-    *partitions: PartitionFacts,
+    *partitions: PartitionDescription,
     state: str = "Stable",
-    members: tuple[MemberFacts, ...] = (MEMBER,),
+    members: tuple[MemberDescription, ...] = (MEMBER,),
     since_s: int = 90,
     now_ms: int = NOW_MS,
-) -> GroupFacts:
-    return GroupFacts("billing", state, "classic", "range", 1, members, partitions, NOW_MS - since_s * 1000, now_ms)
+) -> GroupDescription:
+    return GroupDescription(
+        "billing", state, "classic", "range", 1, members, partitions, NOW_MS - since_s * 1000, now_ms
+    )
 
 
 EMPTY = {"state": "Empty", "members": ()}
@@ -200,7 +202,7 @@ def test_a_reason_is_said_in_a_sentence(name: str) -> None:
     assert len(diagnose(facts)) == len(expected) or name == "went by retention"
 
 
-def _later(*partitions: PartitionFacts) -> GroupFacts:
+def _later(*partitions: PartitionDescription) -> GroupDescription:
     return _group(*partitions, now_ms=NOW_MS + 2_000)
 
 

@@ -9,7 +9,7 @@ import pytest
 
 import ottla
 from benchmarks.clusters import KAFKA_POM, kafka_cluster
-from ottla.client.group_facts import PartitionFacts
+from ottla.client.group_description import PartitionDescription
 from ottla.client.records import ConsumerRecord
 from ottla.lab.cluster import Cluster
 from ottla.lab.nodes import FaultUnavailableError
@@ -218,7 +218,7 @@ def test_in_a_program_a_fault_is_an_error_and_no_topic_stays(running: Cluster, t
 
 
 def test_the_lag_is_unknown_while_a_partition_has_no_leader(running: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    leaderless = PartitionFacts(ottla.TopicPartition("orders", 0), 5, -1, start=-1, end=-1, leader=-1)
+    leaderless = PartitionDescription(ottla.TopicPartition("orders", 0), 5, -1, start=-1, end=-1, leader=-1)
     monkeypatch.setattr(Groups, "facts", AsyncMock(return_value=Mock(partitions=[leaderless])))
     with ExternalCluster(running.kafka) as cluster:
         assert cluster.lag("billing") == -1

@@ -10,7 +10,7 @@ SHARE = "share"
 """The type name of share groups."""
 
 
-class MemberFacts(NamedTuple):
+class MemberDescription(NamedTuple):
     """A member of a group, as its coordinator describes it."""
 
     member_id: str
@@ -27,7 +27,7 @@ class MemberFacts(NamedTuple):
     """The target assignment in a KIP-848 group, otherwise None."""
 
 
-class TransactionFacts(NamedTuple):
+class TransactionDescription(NamedTuple):
     """An open transaction in one partition. The fields are those of `ottla.v1.OpenTransaction`."""
 
     topic: str
@@ -39,7 +39,7 @@ class TransactionFacts(NamedTuple):
     hanging: bool
 
 
-class PartitionFacts(NamedTuple):
+class PartitionDescription(NamedTuple):
     """A partition that the group reads or has read. A number that is missing or unknown is -1."""
 
     topic_partition: TopicPartition
@@ -53,13 +53,13 @@ class PartitionFacts(NamedTuple):
     leader: int
     exists: bool = True
     """False if the topic was deleted."""
-    member: MemberFacts | None = None
+    member: MemberDescription | None = None
     """None in a share group, where several members read a partition."""
     leader_epoch: int = -1
     retries: RetrySummary = RetrySummary()
     next_record: int = -1
     """The offset after the markers and aborted records that follow `committed`."""
-    waits_for: TransactionFacts | None = None
+    waits_for: TransactionDescription | None = None
     """The transaction that begins at `next_record`, or that has the group's next offset."""
     complete_count: int = 0
     """The records after the start offset that a share group never delivers again."""
@@ -72,7 +72,7 @@ class PartitionFacts(NamedTuple):
         return 0 if self.next_record >= self.end else max(self.end - self.committed - self.complete_count, 0)
 
 
-class GroupFacts(NamedTuple):
+class GroupDescription(NamedTuple):
     """The state of a group at one time. Times are milliseconds since the epoch."""
 
     group_id: str
@@ -81,8 +81,8 @@ class GroupFacts(NamedTuple):
     kind: str
     assignor: str
     coordinator: int
-    members: tuple[MemberFacts, ...]
-    partitions: tuple[PartitionFacts, ...]
+    members: tuple[MemberDescription, ...]
+    partitions: tuple[PartitionDescription, ...]
     since_ms: int
     """When the group entered this state."""
     now_ms: int
