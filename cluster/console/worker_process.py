@@ -1,4 +1,4 @@
-"""Runs the console worker (`ottla/console_worker`) as a child process, and relays requests to it.
+"""Runs the console worker (`ottla/console_worker`) as a child process, and passes requests to it.
 
 The worker decodes and searches records, so that hostile contents can neither block the node's event loop nor use up its
 memory. It starts with the first request, and ends when it is idle. After repeated crashes it starts only after a pause.
@@ -27,10 +27,10 @@ from ottla.cluster.console.worker_protocol import (
     OperationFailure,
     PeerAccess,
     PeerListener,
-    RelayedError,
     ReplyHead,
     WorkerFrame,
     WorkerFrameKind,
+    WorkerOperationError,
     WorkerRequest,
     WorkerSettings,
     read_worker_frame,
@@ -79,7 +79,7 @@ class WorkerBusyError(OttlaError):
 
 
 class ConsoleWorker:
-    """Relays the requests of one node. Call `close` when the node stops."""
+    """Passes the requests of one node to its worker. Call `close` when the node stops."""
 
     def __init__(self, config: NodeConfig, metadata: Metadata, peer_tls: "PeerTls | None") -> None:
         self._node_id = config.node_id
@@ -89,7 +89,7 @@ class ConsoleWorker:
         self._general = _WorkerSlot(config.node_id, settings)
         self._for_filters = _WorkerSlot(config.node_id, settings)
 
-    async def relay(self, request: ApiRequest) -> bytes | AsyncGenerator[bytes, None] | Download:
+    async def call_worker(self, request: ApiRequest) -> bytes | AsyncGenerator[bytes, None] | Download:
         """Return an operation's JSON, a generator of the JSON of its events, or its file.
 
         The caller must close a generator, which cancels the operation. Raises OttlaError, and so do the generators.
@@ -121,7 +121,7 @@ class ConsoleWorker:
                     frame = await read_worker_frame(reader)
                 while frame.kind is not WorkerFrameKind.END:
                     if frame.kind is WorkerFrameKind.ERROR:
-                        raise RelayedError(msgspec.json.decode(frame.payload, type=OperationFailure))
+                        raise WorkerOperationError(msgspec.json.decode(frame.payload, type=OperationFailure))
                     yield frame.payload
                     frame = await read_worker_frame(reader)
         except TimeoutError:

@@ -67,7 +67,7 @@ class PeerAccess(msgspec.Struct, frozen=True):
 
 
 class WorkerRequest(msgspec.Struct, frozen=True):
-    """A relayed request. Each has the current `PeerAccess`, so the worker follows new nodes and certificates."""
+    """A request for the worker. Each has the current `PeerAccess`, so the worker follows new nodes and certificates."""
 
     request: ApiRequest
     access: PeerAccess
@@ -89,7 +89,7 @@ class OperationFailure(msgspec.Struct, frozen=True):
     retriable: bool
 
 
-class RelayedError(OttlaError):
+class WorkerOperationError(OttlaError):
     """An operation of the worker has failed. It has the code of the original error, and so the same HTTP status."""
 
     def __init__(self, failure: OperationFailure) -> None:
@@ -99,7 +99,7 @@ class RelayedError(OttlaError):
 
 
 class WorkerFrameError(OttlaError):
-    """A request or a reply is too large to be relayed."""
+    """A request or a reply is too large for a frame."""
 
     code = ErrorCode.RECORD_LIST_TOO_LARGE
 
@@ -138,4 +138,6 @@ async def read_worker_frame(reader: asyncio.StreamReader) -> WorkerFrame:
 
 def _check_size(size: int) -> None:
     if size > FRAME_BYTES_MAX:
-        raise WorkerFrameError(f"the console cannot relay {size} bytes at once, only {FRAME_BYTES_MAX}: ask for less")
+        raise WorkerFrameError(
+            f"the console cannot transfer {size} bytes at once, only {FRAME_BYTES_MAX}: ask for less"
+        )

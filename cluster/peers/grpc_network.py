@@ -19,7 +19,7 @@ from ottla.certificates.errors import CertificateError
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.connecting import connect
 from ottla.cluster.peers.grpc_departures import cancelled, until_caller_leaves
-from ottla.cluster.peers.grpc_relay import GrpcRelay
+from ottla.cluster.peers.grpc_proxy import GrpcProxy
 from ottla.cluster.peers.network import (
     FRAME_BYTES_MAX,
     PROTOCOLS,
@@ -68,7 +68,7 @@ confirmations of the other host, so a busy process does not look like a network 
 KEEPALIVE_MS = 5000
 """Both ends ping this often. gRPC sets TCP_USER_TIMEOUT only on connections with a keepalive time.
 
-A listener with TLS answers pings through its relay, so only while its event loop runs.
+A listener with TLS answers pings through its proxy, so only while its event loop runs.
 """
 
 CHANNEL_OPTIONS = [
@@ -139,7 +139,7 @@ class GrpcPeerNetwork:
         self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._channels: dict[_PeerChannel, grpc.aio.Channel] = {}
         self._server: grpc.aio.Server | None = None
-        self._relay: GrpcRelay | None = None
+        self._proxy: GrpcProxy | None = None
         self._other_services: list[grpc.GenericRpcHandler] = []
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
@@ -153,14 +153,14 @@ class GrpcPeerNetwork:
             bind_grpc(server, self._listen, "the peer listener")
         else:
             host, _, port = self._listen.rpartition(":")
-            self._relay = GrpcRelay(Endpoint(PEER, host, int(port)), self.listener_tls)
-            detect_unreachable_host(self._relay.listening.socket)
-            server = self._relay.create_grpc_server(SERVER_OPTIONS)
+            self._proxy = GrpcProxy(Endpoint(PEER, host, int(port)), self.listener_tls)
+            detect_unreachable_host(self._proxy.listening.socket)
+            server = self._proxy.create_grpc_server(SERVER_OPTIONS)
         server.add_generic_rpc_handlers((_Handlers(self, service), *self._other_services))
         self._server = server
         await run_uncancelled(server.start())
-        if self._relay is not None:
-            await self._relay.start()
+        if self._proxy is not None:
+            await self._proxy.start()
 
     async def call(
         self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: TrafficClass = TrafficClass.CONTROL
@@ -232,7 +232,7 @@ class GrpcPeerNetwork:
     async def close(self) -> None:
         """Stop listening and break all connections."""
         if self._server is not None:
-            await (self._server.stop(grace=0) if self._relay is None else self._relay.stop(self._server))
+            await (self._server.stop(grace=0) if self._proxy is None else self._proxy.stop(self._server))
         for channel in self._channels.values():
             await channel.close(grace=0)
         self._channels.clear()
@@ -261,8 +261,8 @@ class GrpcPeerNetwork:
         tls = self.listener_tls
         if tls is None:
             return None
-        assert self._relay is not None
-        connection = self._relay.find_connection(context.peer())
+        assert self._proxy is not None
+        connection = self._proxy.find_connection(context.peer())
         if connection is None:
             reason = "the connection has ended, or it did not come through the peer listener's port"
             await context.abort(grpc.StatusCode.UNAVAILABLE, reason)

@@ -1,4 +1,4 @@
-"""Answers the requests that the node relays, each in its own task and in the name of its caller."""
+"""Answers the requests that the node passes on, each in its own task and in the name of its caller."""
 
 import asyncio
 import os

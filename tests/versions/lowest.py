@@ -20,7 +20,7 @@ TOOLS = ("pytest", "pytest-timeout", "hypothesis", "trustme")
 LISTENER_TESTS = (
     "tests/cluster/listeners/test_grpc_servers.py",
     "tests/cluster/listeners/test_grpc_overload.py",
-    "tests/cluster/security/tls/test_grpc_relay.py",
+    "tests/cluster/security/tls/test_grpc_proxy.py",
     "tests/integration/messaging/test_overload.py",
 )
 TESTS = (

@@ -167,10 +167,10 @@ class LabRoutes:
         self._admit(caller, "/api/v1/lab")
         await self._audit(caller, "load", f"{request.rate} records/s for at most {request.duration_s} s")
         # This method is not a generator, so it raises errors before the HTTP status is sent.
-        return self._relay_load(ApiRequest("POST", "/lab/load", "", msgspec.json.encode(request), caller))
+        return self._load_samples(ApiRequest("POST", "/lab/load", "", msgspec.json.encode(request), caller))
 
-    async def _relay_load(self, request: ApiRequest) -> AsyncGenerator[LoadSample, None]:
-        samples = await self._parts.worker.relay(request)
+    async def _load_samples(self, request: ApiRequest) -> AsyncGenerator[LoadSample, None]:
+        samples = await self._parts.worker.call_worker(request)
         assert isinstance(samples, AsyncGenerator)
         async with aclosing(samples):
             async for sample in samples:

@@ -15,10 +15,10 @@ EncodedResult = bytes | AsyncGenerator[bytes, None] | Download
 """The result of an operation: one JSON document, a stream of JSON documents of one line each, or a file."""
 
 
-class ApiRelay(Protocol):
+class ApiWorker(Protocol):
     """Answers the requests for which the node has no route."""
 
-    async def relay(self, request: ApiRequest, /) -> EncodedResult:
+    async def call_worker(self, request: ApiRequest, /) -> EncodedResult:
         """Return the result. The caller closes a generator, maybe before its first item. Raises OttlaError."""
         ...
 
@@ -26,7 +26,7 @@ class ApiRelay(Protocol):
 class OperationRunner:
     """Finds the operation for a request and encodes its result."""
 
-    def __init__(self, tables: Sequence[ApiRoutes], worker: ApiRelay) -> None:
+    def __init__(self, tables: Sequence[ApiRoutes], worker: ApiWorker) -> None:
         """Requests that match none of the tables go to `worker`."""
         self._tables = tables
         self._worker = worker
@@ -45,7 +45,7 @@ class OperationRunner:
                 if isinstance(result, AsyncGenerator):
                     return _encoded(result)
                 return result if isinstance(result, Download) else msgspec.json.encode(result)
-        return await self._worker.relay(request)
+        return await self._worker.call_worker(request)
 
 
 async def _encoded(events: AsyncGenerator[msgspec.Struct, None]) -> AsyncGenerator[bytes, None]:

@@ -11,7 +11,7 @@ from grpc_health.v1 import health, health_pb2
 from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call, stream_session
 from ottla.cluster.listeners.grpc.caller import Context, host_of, set_caller
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers.grpc_relay import GrpcRelay
+from ottla.cluster.peers.grpc_proxy import GrpcProxy
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.caller import ANONYMOUS, Caller
@@ -46,15 +46,15 @@ class AnonymousLogins(Logins):
 
 @dataclass(frozen=True)
 class SecureLogins(Logins):
-    """For a listener with TLS or logins, whose connections pass through a relay."""
+    """For a listener with TLS or logins, whose connections pass through a proxy."""
 
     listener: str
     security: ListenerSecurity
-    relay: GrpcRelay
+    proxy: GrpcProxy
 
     async def log_in_call(self, _method: str, context: Context) -> tuple[Caller, Login]:
         """Check the call's header or its connection's certificate."""
-        connection = self.relay.find_connection(context.peer())
+        connection = self.proxy.find_connection(context.peer())
         if connection is None:
             raise LoginUnavailableError("the connection has ended, or it did not come through the listener's port")
         metadata: Any = context.invocation_metadata() or ()
@@ -64,9 +64,9 @@ class SecureLogins(Logins):
         try:
             login = await login_of_call(self.security, caller, presented)
         except (LoginFailedError, LoginUnavailableError):
-            self.relay.note_failed_login(connection)
+            self.proxy.note_failed_login(connection)
             raise
-        self.relay.note_login(connection)
+        self.proxy.note_login(connection)
         caller = caller._replace(principal=login.principal)
         set_caller(caller)
         return caller, login

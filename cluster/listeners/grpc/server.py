@@ -20,7 +20,7 @@ from ottla.cluster.listeners.grpc.table import SERVICES
 from ottla.cluster.listeners.grpc.transport.burst_check import can_serve_bursts
 from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers.grpc_relay import UNRESPONSIVE_CLIENT_MS, GrpcRelay
+from ottla.cluster.peers.grpc_proxy import UNRESPONSIVE_CLIENT_MS, GrpcProxy
 from ottla.cluster.peers.ports import bind_grpc
 from ottla.cluster.settings.cgroup_limits import usable_memory
 from ottla.cluster.settings.endpoints import Endpoint
@@ -112,12 +112,12 @@ class GrpcListener:
         """Bind the port; calls are served after `start`. Raises ListenerError."""
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
-        self._relay: GrpcRelay | None = None
+        self._proxy: GrpcProxy | None = None
         if self.security.requires_login or self.security.tls is not None:
             timeout_s = self.security.sasl.login_timeout_ms / 1000 if self.security.protocol.uses_sasl else None
-            self._relay = GrpcRelay(endpoint, self.security, timeout_s)
-            self._server = self._relay.create_grpc_server(OPTIONS, new_server)
-            self.port = self._relay.listening.number
+            self._proxy = GrpcProxy(endpoint, self.security, timeout_s)
+            self._server = self._proxy.create_grpc_server(OPTIONS, new_server)
+            self.port = self._proxy.listening.number
         else:
             self._server = new_server(options=OPTIONS)
             self.port = bind_grpc(self._server, endpoint.address, f"the listener {endpoint.name}")
@@ -127,7 +127,7 @@ class GrpcListener:
     async def start(self, services: GrpcServices, dispatcher: Dispatcher) -> None:
         """Register the services and start serving. Raises ListenerError."""
         self._messaging, name = services.messaging, self.endpoint.name
-        logins = AnonymousLogins(name) if self._relay is None else SecureLogins(name, self.security, self._relay)
+        logins = AnonymousLogins(name) if self._proxy is None else SecureLogins(name, self.security, self._proxy)
         reflection = reflection_handler((*SERVICES, health.SERVICE_NAME), logins)
         self._server.add_generic_rpc_handlers((*rpc_handlers(services, dispatcher, logins), reflection))
         if self.security.requires_login:
@@ -136,8 +136,8 @@ class GrpcListener:
             health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
         await self._set_health(health_pb2.HealthCheckResponse.NOT_SERVING)
         await self._server.start()
-        if self._relay is not None:
-            await self._relay.start()
+        if self._proxy is not None:
+            await self._proxy.start()
 
     async def serving(self, ready: bool) -> None:
         """Set whether this node serves clients from now on."""
@@ -152,10 +152,10 @@ class GrpcListener:
         """End all calls."""
         if self._messaging is not None:
             await self._messaging.close()
-        if self._relay is None:
+        if self._proxy is None:
             await self._server.stop(grace=None)
         else:
-            await self._relay.stop(self._server)
+            await self._proxy.stop(self._server)
 
     async def _set_health(self, status: int) -> None:
         for name in ("", *SERVICES):

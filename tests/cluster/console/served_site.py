@@ -85,7 +85,7 @@ class SampleRoutes:
         finally:
             self.has_ended.set()
 
-    async def relay(self, request: ApiRequest) -> bytes:
+    async def call_worker(self, request: ApiRequest) -> bytes:
         raise NoSuchOperationError(request.path)
 
 

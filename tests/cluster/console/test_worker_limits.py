@@ -23,7 +23,9 @@ def test_one_user_leaves_room_in_the_worker_for_others(monkeypatch: pytest.Monke
         worker = ConsoleWorker(NodeConfig(), MetadataCache(), None)
         callers = [Caller("User:eve", f"10.0.0.{each}", "", "HTTP") for each in range(REQUESTS_MAX)]
         callers.append(Caller("User:anna", "10.0.0.1", "", "HTTP"))
-        tasks = [asyncio.create_task(worker.relay(ApiRequest("GET", "/retries", "", b"", each))) for each in callers]
+        tasks = [
+            asyncio.create_task(worker.call_worker(ApiRequest("GET", "/retries", "", b"", each))) for each in callers
+        ]
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         for each in tasks:
             each.cancel()
@@ -45,7 +47,7 @@ def test_a_worker_that_keeps_failing_starts_after_a_pause(program: str, monkeypa
 
         async def refusal() -> str:
             with pytest.raises(WorkerUnavailableError) as error:
-                await worker.relay(ApiRequest("GET", "/retries", "", b"", Caller("User:anna", "", "", "HTTP")))
+                await worker.call_worker(ApiRequest("GET", "/retries", "", b"", Caller("User:anna", "", "", "HTTP")))
             return str(error.value)
 
         async with asyncio.timeout(LIMIT_S):

@@ -16,7 +16,7 @@ from ottla.certificates.authority import CLIENT, SERVER, Validity
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.certificates.errors import CertificateError
 from ottla.cluster.peers.grpc_network import SERVICE
-from ottla.cluster.peers.grpc_relay import _grpc_address
+from ottla.cluster.peers.grpc_proxy import _grpc_address
 from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError, PeerRefusedError, PeerStream
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.ports import ListeningPort
@@ -200,9 +200,9 @@ def test_one_address_cannot_hold_all_handshakes(certs: CertificateFolder, monkey
 async def test_a_call_that_bypasses_the_listener_is_refused(certs: CertificateFolder) -> None:
     network = NodeNetwork(2, f"{HOST}:0", lambda: "c", tls_of(certs, 2))
     await network.serve(_Echo())
-    assert network.grpc._relay is not None
+    assert network.grpc._proxy is not None
     try:
-        async with grpc.aio.insecure_channel(_grpc_address(network.grpc._relay._target)) as channel:
+        async with grpc.aio.insecure_channel(_grpc_address(network.grpc._proxy._target)) as channel:
             call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{INTRODUCE}")
             with pytest.raises(grpc.aio.AioRpcError, match="did not come through"):
                 await call(b"", timeout=LIMIT_S, metadata=(("ottla-source", "1"), ("ottla-target", "2")))

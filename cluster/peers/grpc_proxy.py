@@ -1,10 +1,10 @@
-"""Accepts the connections of a secure gRPC or peer listener, and relays their bytes to the gRPC library's server.
+"""Accepts the connections of a secure gRPC or peer listener, and passes their bytes to the gRPC library's server.
 
 The library accepts connections in its own threads and cannot limit them by address, so one client could stall the node
-with handshakes. The relay gives such a listener the limits and the TLS of the other listeners. The library's server
-listens on a Unix socket, and serves only the calls of the relay's connections (docs/decisions, 0045).
+with handshakes. The proxy gives such a listener the limits and the TLS of the other listeners. The library's server
+listens on a Unix socket, and serves only the calls of the proxy's connections (docs/decisions, 0045).
 
-If the listener requires logins, the relay holds a connection's bytes until `ReadBudget` lets them pass, or until one of
+If the listener requires logins, the proxy holds a connection's bytes until `ReadBudget` lets them pass, or until one of
 its calls has logged in.
 """
 
@@ -36,17 +36,17 @@ from ottla.common.node_log import get_logger
 log = get_logger("grpc")
 
 CHUNK_BYTES = 256 << 10
-"""This much is relayed at a time. A connection holds at most about as much for each direction."""
+"""This much is copied at a time. A connection holds at most about as much for each direction."""
 PENDING_MAX = 4096
 """Connections without a login or a certificate. Above it, the oldest one of the address with the most is closed."""
 HELD_BYTES_MAX = FIRST_BYTES + TURN_BYTES
 """Further bytes of a connection without a login stay in its socket."""
 REFUSAL_S = 0.25
-"""The time for a refusal to reach its client before the relay closes the connection."""
+"""The time for a refusal to reach its client before the proxy closes the connection."""
 CLOSED_EVENT = getattr(select, "POLLRDHUP", select.POLLHUP)
 FILES_PER_CONNECTION = 3
 SERVER_SLACK = 256
-"""The library's server accepts this many more connections than the relay, because it sees the relay's closes late."""
+"""The library's server accepts this many more connections than the proxy, because it sees the proxy's closes late."""
 READS_MAX = 4
 """Reads of one connection at a time. Together they take more than a Unix socket holds."""
 UNRESPONSIVE_CLIENT_MS = 35_000
@@ -54,13 +54,13 @@ UNRESPONSIVE_CLIENT_MS = 35_000
 HAS_ABSTRACT_SOCKETS = sys.platform == "linux"
 
 
-def relayed_connections_max() -> int:
+def proxied_connections_max() -> int:
     """Return how many connections a listener accepts. They may use a quarter of the files that the process may open."""
     files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     return (files if 0 < files < 2**31 else 2**31) // (4 * FILES_PER_CONNECTION)
 
 
-class GrpcRelay:
+class GrpcProxy:
     """Owns the port of one listener and its connections."""
 
     def __init__(self, endpoint: Endpoint, security: SocketSecurity, login_timeout_s: float | None = None) -> None:
@@ -69,15 +69,15 @@ class GrpcRelay:
         With `login_timeout_s`, a connection without a login or certificate is read slowly, and closed after that time.
         """
         self._login_timeout_s = login_timeout_s
-        self._login_deadlines: dict[RelayedConnection, asyncio.TimerHandle] = {}
+        self._login_deadlines: dict[ProxiedConnection, asyncio.TimerHandle] = {}
         self._endpoint = endpoint
         self.listening = ListeningPort(endpoint, security)
         self._folder = "" if HAS_ABSTRACT_SOCKETS else tempfile.mkdtemp(prefix="ottla-")
         self._target = self._new_socket_name()
-        self._connections_max = relayed_connections_max()
-        self._connections: dict[str, RelayedConnection] = {}
-        self._pending = FairShares[RelayedConnection]()
-        self._budget = ReadBudget[RelayedConnection]()
+        self._connections_max = proxied_connections_max()
+        self._connections: dict[str, ProxiedConnection] = {}
+        self._pending = FairShares[ProxiedConnection]()
+        self._budget = ReadBudget[ProxiedConnection]()
         self._next_turns: asyncio.TimerHandle | None = None
         self._limited_log = RateLimitedLogger(log, LASTING_S)
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
@@ -86,7 +86,7 @@ class GrpcRelay:
     def create_grpc_server(
         self, options: Sequence[tuple[str, int]], new_server: Callable[..., grpc.aio.Server] = grpc.aio.server
     ) -> grpc.aio.Server:
-        """Return the library's server for this relay. Other local processes can connect to it, too, so its handlers
+        """Return the library's server for this proxy. Other local processes can connect to it, too, so its handlers
         must refuse the calls for which `find_connection` returns None. Raises ListenerError and releases the port.
         """
         limit = ("grpc.max_allowed_incoming_connections", self._connections_max + SERVER_SLACK)
@@ -103,7 +103,7 @@ class GrpcRelay:
 
     async def start(self) -> None:
         """Accept connections. Raises ListenerError if another process now listens on the port."""
-        await self.listening.start_accepting(lambda: RelayedConnection(self))
+        await self.listening.start_accepting(lambda: ProxiedConnection(self))
 
     async def stop(self, server: grpc.aio.Server) -> None:
         """Release the port, stop the library's server, pass on its last bytes, and close all connections."""
@@ -119,11 +119,11 @@ class GrpcRelay:
         if self._folder:
             shutil.rmtree(self._folder, ignore_errors=True)
 
-    def find_connection(self, peer: str) -> "RelayedConnection | None":
-        """Return the connection of a call by gRPC's name for its peer; None if it has ended or is not the relay's."""
+    def find_connection(self, peer: str) -> "ProxiedConnection | None":
+        """Return the connection of a call by gRPC's name for its peer; None if it has ended or is not the proxy's."""
         return self._connections.get(unquote(peer))
 
-    def connect_to_server(self, connection: "RelayedConnection") -> socket.socket | None:
+    def connect_to_server(self, connection: "ProxiedConnection") -> socket.socket | None:
         """Register a new connection, and return its socket to the library's server, or None to refuse it."""
         if len(self._connections) >= self._connections_max or self._pending.total >= PENDING_MAX:
             if not self._pending.total:
@@ -148,7 +148,7 @@ class GrpcRelay:
                 connection.start_holding()
         return inner
 
-    def request_bytes(self, connection: "RelayedConnection", count: int) -> int:
+    def request_bytes(self, connection: "ProxiedConnection", count: int) -> int:
         """Record that a connection without a login holds `count` more bytes. Returns how many it may pass on now."""
         granted = self._budget.request_bytes(connection, connection.address, count, asyncio.get_running_loop().time())
         self._schedule_turns()
@@ -173,34 +173,34 @@ class GrpcRelay:
         for fileno, _ in poll.poll(0):
             connections[fileno].abort()
 
-    def _time_out(self, connection: "RelayedConnection") -> None:
+    def _time_out(self, connection: "ProxiedConnection") -> None:
         """Health checks need no login and end like this, too, so it is no reason for a warning."""
         reason = f"no login within {self._login_timeout_s:g} s (sasl.server.login.timeout.ms)"
         self._log_refusal(connection, reason, logging.INFO)
         connection.abort()
 
-    def note_login(self, connection: "RelayedConnection") -> None:
+    def note_login(self, connection: "ProxiedConnection") -> None:
         """Read a connection at full speed. Keep it even if the listener is full, and after the login timeout."""
         if connection in self._login_deadlines:
             self._budget.note_login(connection)
             connection.stop_holding()
         self._end_pending(connection)
 
-    def note_failed_login(self, connection: "RelayedConnection") -> None:
+    def note_failed_login(self, connection: "ProxiedConnection") -> None:
         """Close a connection soon if its next login would have to wait behind the rest of a large refused request."""
         if connection in self._login_deadlines:
             asyncio.get_running_loop().call_later(REFUSAL_S, self._close_if_full, connection)
 
-    def _close_if_full(self, connection: "RelayedConnection") -> None:
+    def _close_if_full(self, connection: "ProxiedConnection") -> None:
         if connection in self._login_deadlines and connection.is_full:
             connection.abort()
 
-    def _end_pending(self, connection: "RelayedConnection") -> None:
+    def _end_pending(self, connection: "ProxiedConnection") -> None:
         self._pending.discard_item(connection.address, connection)
         if (deadline := self._login_deadlines.pop(connection, None)) is not None:
             deadline.cancel()
 
-    def forget_connection(self, connection: "RelayedConnection") -> None:
+    def forget_connection(self, connection: "ProxiedConnection") -> None:
         """Stop serving the calls of a connection. Call it before its socket closes, which frees the socket's name."""
         self._end_pending(connection)
         self._budget.forget_connection(connection)
@@ -225,7 +225,7 @@ class GrpcRelay:
             raise
         return inner
 
-    def _log_refusal(self, connection: "RelayedConnection", reason: str, level: int = logging.WARNING) -> None:
+    def _log_refusal(self, connection: "ProxiedConnection", reason: str, level: int = logging.WARNING) -> None:
         listener = self._endpoint.name
         self._limited_log.write(level, "connection closed", listener=listener, peer=connection.host, reason=reason)
 
@@ -234,11 +234,11 @@ def _grpc_address(socket_name: str) -> str:
     return f"unix-abstract:{socket_name[1:]}" if socket_name.startswith("\0") else f"unix:{socket_name}"
 
 
-class RelayedConnection(asyncio.BufferedProtocol):
+class ProxiedConnection(asyncio.BufferedProtocol):
     """Copies bytes between a client and the library's server. It reads from one only while the other accepts more."""
 
-    def __init__(self, relay: GrpcRelay) -> None:
-        self._relay = relay
+    def __init__(self, proxy: GrpcProxy) -> None:
+        self._proxy = proxy
         self._loop = asyncio.get_running_loop()
         self._client: asyncio.Transport
         self._inner: socket.socket | None = None
@@ -262,7 +262,7 @@ class RelayedConnection(asyncio.BufferedProtocol):
         if transport.is_closing():
             return
         self.fileno = transport.get_extra_info("socket").fileno()
-        self._inner = self._relay.connect_to_server(self)
+        self._inner = self._proxy.connect_to_server(self)
         if self._inner is None:
             self._client.abort()
         else:
@@ -270,17 +270,17 @@ class RelayedConnection(asyncio.BufferedProtocol):
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         """Return the buffer for the client's bytes."""
-        scratch = self._relay.scratch
+        scratch = self._proxy.scratch
         return scratch if self._held is None else scratch[: HELD_BYTES_MAX - len(self._held)]
 
     def buffer_updated(self, nbytes: int) -> None:
         """Pass the client's bytes on."""
-        data = self._relay.scratch[:nbytes]
+        data = self._proxy.scratch[:nbytes]
         if self._held is None:
             self._pass_on(data)
         else:
             self._held += data
-            self.pass_held(self._relay.request_bytes(self, nbytes))
+            self.pass_held(self._proxy.request_bytes(self, nbytes))
 
     def start_holding(self) -> None:
         """Pass the client's bytes on only as the budget allows."""
@@ -345,13 +345,13 @@ class RelayedConnection(asyncio.BufferedProtocol):
             if self._paused is not None or self._inner is None:
                 return
             try:
-                count = self._inner.recv_into(self._relay.scratch)
+                count = self._inner.recv_into(self._proxy.scratch)
             except BlockingIOError:
                 return
             except OSError:
                 count = 0
             if count and not self._client.is_closing():
-                self._client.write(bytes(self._relay.scratch[:count]))
+                self._client.write(bytes(self._proxy.scratch[:count]))
             else:
                 self.pause_writing()
                 self._client.close()
@@ -378,7 +378,7 @@ class RelayedConnection(asyncio.BufferedProtocol):
 
     def connection_lost(self, _exc: Exception | None) -> None:
         """Close the socket to the library's server, which then cancels the client's calls."""
-        self._relay.forget_connection(self)
+        self._proxy.forget_connection(self)
         self._end_pause()
         inner, self._inner = self._inner, None
         if inner is not None:

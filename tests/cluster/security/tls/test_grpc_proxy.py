@@ -23,8 +23,8 @@ from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, ServerFactory
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers import grpc_relay
-from ottla.cluster.peers.grpc_relay import GrpcRelay
+from ottla.cluster.peers import grpc_proxy
+from ottla.cluster.peers.grpc_proxy import GrpcProxy
 from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.security.authentication import read_budget
 from ottla.cluster.settings.endpoints import Endpoint
@@ -48,22 +48,22 @@ class _SaysCaller:
 
 
 @asynccontextmanager
-async def serving(new_server: ServerFactory, security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
+async def serving(new_server: ServerFactory, security: ListenerSecurity) -> AsyncIterator[GrpcProxy]:
     listener = GrpcListener(ENDPOINT, new_server, security)
     admin: Any = _SaysCaller()
     nobody: Any = None
     await listener.start(GrpcServices(nobody, admin, nobody, GrpcMessaging(*7 * [nobody])), open_dispatcher())
-    assert listener._relay is not None
+    assert listener._proxy is not None
     try:
         async with asyncio.timeout(LIMIT_S):
-            yield listener._relay
+            yield listener._proxy
     finally:
         await listener.close()
 
 
-def channel_to(relay: GrpcRelay, ca: bytes, pem: bytes | None = None, *options: Any) -> grpc.aio.Channel:
+def channel_to(proxy: GrpcProxy, ca: bytes, pem: bytes | None = None, *options: Any) -> grpc.aio.Channel:
     credentials = grpc.ssl_channel_credentials(ca, pem, pem)
-    return grpc.aio.secure_channel(f"{HOST}:{relay.listening.number}", credentials, [*OWN_CONNECTION, *options])
+    return grpc.aio.secure_channel(f"{HOST}:{proxy.listening.number}", credentials, [*OWN_CONNECTION, *options])
 
 
 async def caller_on(channel: grpc.aio.Channel) -> str:
@@ -88,39 +88,39 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(
     monkeypatch: pytest.MonkeyPatch,
     is_abstract: bool,
 ) -> None:
-    monkeypatch.setattr(grpc_relay, "HAS_ABSTRACT_SOCKETS", is_abstract)
+    monkeypatch.setattr(grpc_proxy, "HAS_ABSTRACT_SOCKETS", is_abstract)
     other, trusted = new_certificates(tmp_path / "other"), certs.ca.read_bytes()
     sessions = ssl_session_cache_lru(8)  # type: ignore[no-untyped-call]
 
-    async def ask(relay: GrpcRelay, ca: bytes, pem: bytes | None) -> str:
-        async with channel_to(relay, ca, pem, ("grpc.ssl_session_cache", sessions)) as channel:
+    async def ask(proxy: GrpcProxy, ca: bytes, pem: bytes | None) -> str:
+        async with channel_to(proxy, ca, pem, ("grpc.ssl_session_cache", sessions)) as channel:
             return await caller_on(channel)
 
     async def run() -> None:
         security, anna = secured(certs, "GRPC", REQUIRED), certs.create_client("anna").read_bytes()
         assert security.tls is not None
-        async with serving(new_server, security) as relay:
-            assert await ask(relay, trusted, None) == "UNAVAILABLE"
-            assert await ask(relay, trusted, anna) == f"User:anna at {HOST}"
+        async with serving(new_server, security) as proxy:
+            assert await ask(proxy, trusted, None) == "UNAVAILABLE"
+            assert await ask(proxy, trusted, anna) == f"User:anna at {HOST}"
             certs.ca.write_bytes(other.ca.read_bytes())
             certs.node_file(1).write_bytes(other.node_file(1).read_bytes())
             await security.tls.renew_certificates()
-            assert await ask(relay, trusted + other.ca.read_bytes(), anna) == "UNAVAILABLE"
+            assert await ask(proxy, trusted + other.ca.read_bytes(), anna) == "UNAVAILABLE"
             bob = other.create_client("bob").read_bytes()
-            assert await ask(relay, other.ca.read_bytes(), bob) == f"User:bob at {HOST}"
-        assert is_abstract or not await asyncio.to_thread(Path(relay._folder).exists)
+            assert await ask(proxy, other.ca.read_bytes(), bob) == f"User:bob at {HOST}"
+        assert is_abstract or not await asyncio.to_thread(Path(proxy._folder).exists)
 
     asyncio.run(run())
 
 
 @BOTH_SERVERS
-async def test_a_call_that_bypasses_the_relay_is_refused(new_server: ServerFactory, certs: CertificateFolder) -> None:
+async def test_a_call_that_bypasses_the_proxy_is_refused(new_server: ServerFactory, certs: CertificateFolder) -> None:
     ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
     async with (
-        serving(new_server, secured(certs, "GRPC", "ssl.client.auth=requested")) as relay,
-        channel_to(relay, ca, anna) as certified,
-        channel_to(relay, ca) as anonymous,
-        grpc.aio.insecure_channel(grpc_relay._grpc_address(relay._target)) as direct,
+        serving(new_server, secured(certs, "GRPC", "ssl.client.auth=requested")) as proxy,
+        channel_to(proxy, ca, anna) as certified,
+        channel_to(proxy, ca) as anonymous,
+        grpc.aio.insecure_channel(grpc_proxy._grpc_address(proxy._target)) as direct,
     ):
         assert await caller_on(certified) == f"User:anna at {HOST}"
         assert await caller_on(anonymous) == f"User:ANONYMOUS at {HOST}"
@@ -143,12 +143,12 @@ async def test_a_local_process_cannot_pose_as_another_connection(
     """Every local user can read the names of the sockets in /proc/net/unix."""
 
     ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
-    async with serving(new_server, secured(certs, "GRPC", REQUIRED)) as relay, channel_to(relay, ca, anna) as victim:
+    async with serving(new_server, secured(certs, "GRPC", REQUIRED)) as proxy, channel_to(proxy, ca, anna) as victim:
         assert await caller_on(victim) == f"User:anna at {HOST}"
-        (name,) = (each.removeprefix("unix-abstract:") for each in relay._connections)
+        (name,) = (each.removeprefix("unix-abstract:") for each in proxy._connections)
         forged = socket.socket(socket.AF_UNIX)
         forged.bind("\0" + forgery.format(name=name, rest=name[1:]))
-        forged.connect(relay._target)
+        forged.connect(proxy._target)
         inner = await asyncio.open_connection(sock=forged)
         accepted: asyncio.Queue[Streams] = asyncio.Queue()
         proxy = await asyncio.start_server(lambda *streams: accepted.put_nowait(streams), HOST, 0)
@@ -171,30 +171,30 @@ def test_one_address_without_a_login_cannot_hold_all_connections(
 
     async def run() -> None:
         async with AsyncExitStack() as stack:
-            with patch.object(grpc_relay, "relayed_connections_max", return_value=3):
-                relay = await stack.enter_async_context(serving(new_server, secured(certs, "GRPC")))
+            with patch.object(grpc_proxy, "proxied_connections_max", return_value=3):
+                proxy = await stack.enter_async_context(serving(new_server, secured(certs, "GRPC")))
 
             async def connect() -> asyncio.StreamReader:
-                reader, writer = await asyncio.open_connection(HOST, relay.listening.number, ssl=context)
+                reader, writer = await asyncio.open_connection(HOST, proxy.listening.number, ssl=context)
                 writers.append(writer)
                 stack.callback(writer.transport.abort)
                 return reader
 
-            channels = [await stack.enter_async_context(channel_to(relay, ca)) for _ in range(3)]
+            channels = [await stack.enter_async_context(channel_to(proxy, ca)) for _ in range(3)]
             assert "ANONYMOUS" in await caller_on(channels[0])
-            (first,) = relay._connections
+            (first,) = proxy._connections
             flood = [await connect() for _ in range(6)]
             for channel in channels[1:]:
                 assert "ANONYMOUS" in await caller_on(channel)
             for reader in flood:
                 await read_to_end(reader)
             # All three connections have a login now, so a fourth is refused.
-            kept = set(relay._connections)
+            kept = set(proxy._connections)
             with suppress(OSError):
                 await read_to_end(await connect())
-            assert first in kept == set(relay._connections)
+            assert first in kept == set(proxy._connections)
             await channels[0].close()
-            await until(lambda: len(relay._connections) == 2)
+            await until(lambda: len(proxy._connections) == 2)
 
     asyncio.run(run())
 
@@ -209,22 +209,22 @@ async def test_a_connection_without_a_login_ends_after_the_login_timeout(
     security.authenticator = LoginsLab(security.sasl).authenticator
     ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
     async with (
-        serving(new_server, security) as relay,
-        channel_to(relay, ca, anna) as certified,
-        channel_to(relay, ca) as logged_in,
-        channel_to(relay, ca) as refused,
+        serving(new_server, security) as proxy,
+        channel_to(proxy, ca, anna) as certified,
+        channel_to(proxy, ca) as logged_in,
+        channel_to(proxy, ca) as refused,
     ):
         await certified.channel_ready()
         stub: Any = admin_pb2_grpc.AdminServiceStub(logged_in)
         login = [("authorization", basic("bob", "bob-secret"))]
         await stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), metadata=login)
-        kept = set(relay._connections)
+        kept = set(proxy._connections)
         assert len(kept) == 2
         assert await caller_on(refused) == "UNAUTHENTICATED"
-        (deadline,) = relay._login_deadlines.values()
+        (deadline,) = proxy._login_deadlines.values()
         assert deadline.when() > asyncio.get_running_loop().time() + LIMIT_S
         deadline._run()
-        assert set(relay._connections) == kept
+        assert set(proxy._connections) == kept
         await refused.wait_for_state_change(grpc.ChannelConnectivity.READY)
 
 
@@ -233,37 +233,37 @@ async def test_a_connection_without_a_login_ends_after_the_login_timeout(
 async def test_the_next_login_does_not_wait_behind_a_large_refused_request(
     new_server: ServerFactory, certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(grpc_relay, "REFUSAL_S", LIMIT_S / 4)
+    monkeypatch.setattr(grpc_proxy, "REFUSAL_S", LIMIT_S / 4)
     security = secured(certs, "GRPC", "listener.security.protocol.map=GRPC:SASL_SSL")
     security.sasl = security.sasl._replace(login_timeout_ms=int(2000 * LIMIT_S))
     security.authenticator = LoginsLab(security.sasl).authenticator
-    async with serving(new_server, security) as relay, channel_to(relay, certs.ca.read_bytes()) as channel:
+    async with serving(new_server, security) as proxy, channel_to(proxy, certs.ca.read_bytes()) as channel:
         call: Any = channel.unary_unary("/ottla.v1.AdminService/DescribeCluster")
         refused = call(bytes(900_000), metadata=[("authorization", basic("bob", "wrong"))])
         assert await refused.code() == grpc.StatusCode.UNAUTHENTICATED
-        await until(lambda: all(connection.is_full for connection in relay._connections.values()))
-        skip_loop_time(grpc_relay.REFUSAL_S)
+        await until(lambda: all(connection.is_full for connection in proxy._connections.values()))
+        skip_loop_time(grpc_proxy.REFUSAL_S)
         await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
         await call(b"", metadata=[("authorization", basic("bob", "bob-secret"))])
 
 
 @asynccontextmanager
-async def relaying(
+async def proxying(
     security: ListenerSecurity, context: ssl.SSLContext | None = None, login_timeout_s: float | None = None
-) -> AsyncIterator[tuple[GrpcRelay, Streams, socket.socket]]:
-    """Yield a relay without a gRPC server, a client's connection, and its socket at the server's side."""
-    loop, relay = asyncio.get_running_loop(), GrpcRelay(ENDPOINT, security, login_timeout_s)
+) -> AsyncIterator[tuple[GrpcProxy, Streams, socket.socket]]:
+    """Yield a proxy without a gRPC server, a client's connection, and its socket at the server's side."""
+    loop, proxy = asyncio.get_running_loop(), GrpcProxy(ENDPOINT, security, login_timeout_s)
     async with asyncio.timeout(LIMIT_S), AsyncExitStack() as stack:
         listening = stack.enter_context(socket.socket(socket.AF_UNIX))
         listening.setblocking(False)
-        listening.bind(relay._target)
+        listening.bind(proxy._target)
         listening.listen()
-        stack.callback(relay._close_connections)
-        stack.callback(relay.listening.stop_accepting)
-        await relay.start()
-        client = await asyncio.open_connection(HOST, relay.listening.number, ssl=context)
+        stack.callback(proxy._close_connections)
+        stack.callback(proxy.listening.stop_accepting)
+        await proxy.start()
+        client = await asyncio.open_connection(HOST, proxy.listening.number, ssl=context)
         stack.callback(client[1].transport.abort)
-        yield relay, client, stack.enter_context((await loop.sock_accept(listening))[0])
+        yield proxy, client, stack.enter_context((await loop.sock_accept(listening))[0])
 
 
 @LOOPS
@@ -275,22 +275,22 @@ def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
     ends = (secured(certs, "GRPC"), client_context(certs.ca)) if has_tls else (ListenerSecurity(), None)
 
     async def run() -> None:
-        async with relaying(*ends) as (relay, client, accepted), AsyncExitStack() as stack:
+        async with proxying(*ends) as (proxy, client, accepted), AsyncExitStack() as stack:
             inner = await asyncio.open_connection(sock=accepted.dup())
             stack.callback(inner[1].transport.abort)
-            (relayed,) = relay._connections.values()
+            (proxied,) = proxy._connections.values()
             client[1].write(data)
             inner[1].write(data)
-            await until(lambda: relayed._unsent and relayed._client.get_write_buffer_size())
+            await until(lambda: proxied._unsent and proxied._client.get_write_buffer_size())
             for reader in (inner[0], client[0]):
                 digest = hashlib.sha256()
                 for _ in range(len(data) >> 16):
                     digest.update(await reader.readexactly(1 << 16))
-                    assert max(len(relayed._unsent), relayed._client.get_write_buffer_size()) <= 1 << 20
+                    assert max(len(proxied._unsent), proxied._client.get_write_buffer_size()) <= 1 << 20
                 assert digest.digest() == hashlib.sha256(data).digest()
             # The server's last bytes reach the client, although the listener closes at once.
             accepted.send(b"GOAWAY")
-            relay._close_connections()
+            proxy._close_connections()
             assert await client[0].read() == b"GOAWAY"
             assert await inner[0].read() == b""
 
@@ -311,15 +311,15 @@ def test_bytes_beyond_the_budget_wait_for_a_login(certs: CertificateFolder, loop
     ends = (secured(certs, "GRPC"), client_context(certs.ca)) if has_tls else (ListenerSecurity(), None)
 
     async def run() -> None:
-        async with relaying(ends[0], ends[1], 2 * LIMIT_S) as (relay, (_, writer), accepted):
-            (relayed,) = relay._connections.values()
-            client: Any = relayed._client
+        async with proxying(ends[0], ends[1], 2 * LIMIT_S) as (proxy, (_, writer), accepted):
+            (proxied,) = proxy._connections.values()
+            client: Any = proxied._client
             writer.write(data)
             await until(lambda: not client.is_reading() and select.select([accepted], [], [], 0)[0])
             received = accepted.recv(len(data))
-            assert len(received) <= grpc_relay.HELD_BYTES_MAX
-            assert not has_tls or client._incoming.pending <= grpc_relay.HELD_BYTES_MAX
-            relay.note_login(relayed)
+            assert len(received) <= grpc_proxy.HELD_BYTES_MAX
+            assert not has_tls or client._incoming.pending <= grpc_proxy.HELD_BYTES_MAX
+            proxy.note_login(proxied)
             while len(received) < len(data):
                 received += await asyncio.get_running_loop().sock_recv(accepted, len(data))
             assert received == data
@@ -332,12 +332,12 @@ def test_bytes_beyond_the_budget_wait_for_a_login(certs: CertificateFolder, loop
 @pytest.mark.usefixtures("_budget_for_one_turn")
 def test_a_client_that_disconnects_no_longer_waits_for_the_budget(loop: Any) -> None:
     async def run() -> None:
-        async with relaying(ListenerSecurity(), None, 2 * LIMIT_S) as (relay, (_, writer), _):
-            (relayed,) = relay._connections.values()
-            writer.write(bytes(2 * grpc_relay.HELD_BYTES_MAX + 1))
-            await until(lambda: relay._budget.has_waiting and not relayed._client.is_reading())
+        async with proxying(ListenerSecurity(), None, 2 * LIMIT_S) as (proxy, (_, writer), _):
+            (proxied,) = proxy._connections.values()
+            writer.write(bytes(2 * grpc_proxy.HELD_BYTES_MAX + 1))
+            await until(lambda: proxy._budget.has_waiting and not proxied._client.is_reading())
             writer.close()
-            await until(lambda: not relay._connections and not relay._budget.has_waiting)
+            await until(lambda: not proxy._connections and not proxy._budget.has_waiting)
 
     loop.run(run())
 
@@ -349,19 +349,19 @@ def test_a_client_that_never_reads_is_disconnected_and_a_slow_one_is_not(certs: 
 
     async def run() -> None:
         ends = secured(certs, "GRPC"), client_context(certs.ca)
-        async with relaying(*ends) as (relay, (reader, _), accepted), AsyncExitStack() as stack:
+        async with proxying(*ends) as (proxy, (reader, _), accepted), AsyncExitStack() as stack:
             _, server = await asyncio.open_connection(sock=accepted.dup())
             stack.callback(server.transport.abort)
-            (relayed,) = relay._connections.values()
+            (proxied,) = proxy._connections.values()
             server.write(bytes(size))
-            await until(lambda: relayed._paused)
-            first: Any = relayed._paused
+            await until(lambda: proxied._paused)
+            first: Any = proxied._paused
             await reader.readexactly(size)
             assert first.cancelled()
-            assert relayed._paused is None
-            with patch.object(grpc_relay, "UNRESPONSIVE_CLIENT_MS", 10):
+            assert proxied._paused is None
+            with patch.object(grpc_proxy, "UNRESPONSIVE_CLIENT_MS", 10):
                 server.write(bytes(size))
-                await until(lambda: not relay._connections)
+                await until(lambda: not proxy._connections)
 
     loop.run(run())
 
@@ -373,25 +373,25 @@ def test_the_client_is_disconnected_when_the_server_resets(loop: Any, unread_byt
 
     async def run() -> None:
         asyncio.get_running_loop().set_exception_handler(lambda _, context: failures.append(context))
-        async with relaying(ListenerSecurity()) as (relay, (reader, writer), accepted):
+        async with proxying(ListenerSecurity()) as (proxy, (reader, writer), accepted):
             writer.write(bytes(unread_bytes))
             await until(lambda: select.select([accepted], [], [], 0)[0])
             accepted.send(b"GOAWAY")
             accepted.close()
             await read_to_end(reader)
-            await until(lambda: not relay._connections)
+            await until(lambda: not proxy._connections)
 
     loop.run(run())
     assert not failures
 
 
-def test_a_relay_without_its_unix_socket_releases_the_port(tmp_path: Path) -> None:
-    relay = GrpcRelay(ENDPOINT, ListenerSecurity())
-    relay._target = str(tmp_path / "missing" / "socket")
+def test_a_proxy_without_its_unix_socket_releases_the_port(tmp_path: Path) -> None:
+    proxy = GrpcProxy(ENDPOINT, ListenerSecurity())
+    proxy._target = str(tmp_path / "missing" / "socket")
 
     async def create_server() -> None:
-        relay.create_grpc_server([])
+        proxy.create_grpc_server([])
 
     with pytest.raises(ListenerError, match="GRPC cannot open the Unix socket"):
         asyncio.run(create_server())
-    assert relay.listening.socket.fileno() == -1
+    assert proxy.listening.socket.fileno() == -1
