@@ -22,9 +22,16 @@ TRANSFER_EVERY_MS = 5000
 class HealthWatch:
     """Keeps `health` up to date on the active controller. `static` is this node's static configuration."""
 
-    def __init__(self, driver: RaftDriver, clock: Clock, static: Mapping[str, str], heartbeat_interval_ms: int) -> None:
+    def __init__(
+        self,
+        driver: RaftDriver,
+        clock: Clock,
+        static: Mapping[str, str],
+        heartbeat_interval_ms: int,
+        last_announced: Callable[[], Health],
+    ) -> None:
         self.health = HEALTHY
-        self.last_announced: Callable[[], Health]
+        self.last_announced = last_announced
         """Returns what this node's broker has last heard from a controller."""
         self._driver = driver
         self._now_ms = clock.now_ms

@@ -163,16 +163,18 @@ class QuorumController:
         disk: Disk,
         commits: Durations,
         incarnation: UUID,
+        in_use: Callable[[int], frozenset[tuple[UUID, int]]],
+        compare_logs: Callable[[Collection[tuple[str, int]]], Awaitable[tuple[ComparedLogs, ...]]],
     ) -> None:
         self.on_deposed: Callbacks[()] = Callbacks()
         """Runs when this node has lost leadership."""
         self.on_fence: Callbacks[int, str] = Callbacks()
         """Runs with a broker's id and the cause when this controller decides to fence it."""
-        self.in_use: Callable[[int], frozenset[tuple[UUID, int]]]
+        self.in_use = in_use
         """Returns the partitions led by a broker that receive records, as far as this node knows. They get a new leader
         before all others.
         """
-        self.compare_logs: Callable[[Collection[tuple[str, int]]], Awaitable[tuple[ComparedLogs, ...]]]
+        self.compare_logs = compare_logs
         """Asks the replicas of these partitions for their logs."""
         self.registering: list[int] = []
         """The nodes whose registrations wait until no partition relies on their previous processes."""

@@ -93,6 +93,9 @@ class BrokerLease:
         heartbeat_interval_ms: int,
         session_timeout_ms: int,
         suspect_ms: int,
+        is_only_voter: Callable[[], bool],
+        has_damage: Callable[[], bool],
+        measure: Callable[[], Measurements],
     ) -> None:
         self.on_begin: Callbacks[()] = Callbacks()
         """Runs when `holds` has become true."""
@@ -105,9 +108,9 @@ class BrokerLease:
         self.on_registration: Callbacks[()] = Callbacks()
         """Runs when the broker has a new broker epoch."""
         clock.on_compared.add(self.renew_soon)
-        self.is_only_voter: Callable[[], bool]
+        self.is_only_voter = is_only_voter
         """Returns whether this node is the active controller of a quorum without other voters."""
-        self.has_damage: Callable[[], bool]
+        self.has_damage = has_damage
         """Returns whether a log of this node has damage that is not repaired yet."""
         self._controller = controller
         self._incarnation = incarnation
@@ -148,7 +151,7 @@ class BrokerLease:
         """The degraded brokers, as of the controller's last answer."""
         self.on_health: Callbacks[Health] = Callbacks()
         """Runs when `health` has changed."""
-        self.measure: Callable[[], Measurements]
+        self.measure = measure
         """Returns the measurements for a heartbeat."""
         self.registered = asyncio.Event()
         self.unfenced = asyncio.Event()

@@ -9,10 +9,9 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.address_book import AddressBook
-from ottla.cluster.peers.network import PeerGoneError, PeerRefusedError, TrafficClass
+from ottla.cluster.peers.network import PeerGoneError, PeerRefusedError
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.peers.router import Router
-from ottla.cluster.peers.routes import Route
 from ottla.cluster.replication.late_replicas import SAMPLE_MS, LateReplicas
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -20,7 +19,6 @@ from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.degradation import Measurements
-from ottla.kraft.metadata.records import RELAY_LEVEL
 from ottla.kraft.metadata.soft_state.health_judge import BROKEN_ROUND_TRIP_MS, SLOW_ROUND_TRIP_MS, SLOW_SYNC_MS
 from ottla.kraft.metadata_cache import Metadata
 from ottla.storage.disk import NO_DESCRIPTORS, Disk, shortage
@@ -132,15 +130,6 @@ class HealthMonitor:
     def last_sync_s(self, within_s: float) -> float:
         """Return how long the last sync of one byte took; 0 if none has ended within this time."""
         return self._syncs.last_ms(self._now_ms() - int(1000 * within_s)) / 1000
-
-    def find_route(self, node_id: int, traffic: TrafficClass) -> Route:
-        """Return the nodes that relay requests to a node. All avoid a silent link, and those of clients any bad one."""
-        health, image = self._lease.health, self._metadata.image
-        if traffic is TrafficClass.CLIENTS and health.degradations and image.metadata_level >= RELAY_LEVEL:
-            relay = health.present().relay(self._driver.node_id, node_id, filter(self._is_live_peer, image.brokers))
-            if relay is not None:
-                return (relay,)
-        return self._router.find_route(node_id)
 
     async def run_measurements(self) -> None:
         """Measure the disk and the links until cancelled."""

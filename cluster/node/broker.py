@@ -102,7 +102,10 @@ class Broker:
         identity: directory_id.DirectoryIdentity,
         store: RaftStore,
     ) -> None:
-        """Create all parts. Use `open` instead."""
+        """Create all parts. Use `open` instead.
+
+        Where two parts need each other, the earlier one gets a lambda, which it must not call in its constructor.
+        """
         self.config = config
         self.node_id = config.node_id
         self.environment = environment
@@ -136,7 +139,6 @@ class Broker:
             self.transactions.coordinators,
             self.shares,
         ]
-        self._connect_queries()
         self._connect_events()
 
     @classmethod
@@ -170,7 +172,9 @@ class Broker:
         config, environment = self.config, self.environment
         election_ms = config.controller_quorum_election_timeout_ms
         self.voters = parse_voters(config.controller_quorum_voters)
-        self.links = RaftLinks(environment.network, self.node_id, environment.rng)
+        self.links: RaftLinks = RaftLinks(
+            environment.network, self.node_id, environment.rng, lambda node_id: self.router.find_route(node_id)
+        )
         self.driver = RaftDriver(
             RaftConfig(
                 node_id=self.node_id,
@@ -186,8 +190,10 @@ class Broker:
             snapshot_log_bytes=config.metadata_log_max_record_bytes_between_snapshots,
         )
         self.addresses = AddressBook(self.metadata, self.driver)
-        self.router = Router(self.node_id, environment.network, self.links, self.metadata, self.clock)
-        self.rpc = PeerRpc(self.node_id, environment.network, self.addresses)
+        self.router: Router = Router(
+            self.node_id, environment.network, self.links, self.metadata, self.clock, lambda: self.lease.health
+        )
+        self.rpc = PeerRpc(self.node_id, environment.network, self.addresses, self.router.find_request_route)
         self.controller_location = ControllerLocator(self.driver, self.links)
         self.quorum_port = QuorumPort(self.driver, self.links)
         self.quorum = QuorumService(
@@ -197,7 +203,9 @@ class Broker:
     def _make_controller(self) -> None:
         """Create this node's controller, and the client of the active controller."""
         config, environment = self.config, self.environment
-        self.health_watch = HealthWatch(self.driver, self.clock, config.static, config.broker_heartbeat_interval_ms)
+        self.health_watch = HealthWatch(
+            self.driver, self.clock, config.static, config.broker_heartbeat_interval_ms, lambda: self.lease.health
+        )
         self.controller = QuorumController(
             controller=Controller(environment.rng, config.formation_defaults | config.static, random.SystemRandom()),
             leases=BrokerLeases(
@@ -211,6 +219,8 @@ class Broker:
             disk=environment.disk,
             commits=environment.counters.commits,
             incarnation=self.incarnation.id,
+            in_use=lambda node_id: self.replicas.in_use(node_id),
+            compare_logs=lambda partitions: self.leaderless.compare_logs(partitions),
         )
         self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level)
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
@@ -248,6 +258,9 @@ class Broker:
             session_timeout_ms=config.broker_session_timeout_ms,
             # The same value as in `BrokerLeases`: the lease that a new controller grants to its predecessor.
             suspect_ms=config.broker_heartbeat_interval_ms,
+            is_only_voter=self.controller.is_only_voter,
+            has_damage=lambda: self.repairs.has_damage() or self.scrub.has_contested_batches(),
+            measure=lambda: self.health_monitor.measurements(),
         )
         self.stop_permission = StopPermission(self.lease)
         self.advertised_metadata = AdvertisedMetadata(self.node_id, self.lease, self.metadata, self.clock)
@@ -332,6 +345,7 @@ class Broker:
             self.advertised_metadata,
             self.quotas,
             authorizer=self.authorizer,
+            check_store=lambda url: self.object_storage.check_store(url),
         )
         self.forwarded_deletes = DeleteRecordsForwarder(
             self.delete_records, self.rpc, PartitionLeaderLocator(self.admin)
@@ -339,7 +353,14 @@ class Broker:
         self.acls = AclService(self.admin, self.authorizer)
         self.users = ScramUserService(self.admin, self.authorizer)
         self.groups = GroupService(
-            self.coordinators, self.metadata, self.group_settings, self.clock, self.authorizer, self.lease
+            self.coordinators,
+            self.metadata,
+            self.group_settings,
+            self.clock,
+            self.authorizer,
+            self.lease,
+            delete_share_states=lambda group: self.shares.states.delete_all(group),
+            retry_logs=lambda: self.messaging.retry_log_deleter,
         )
         self.group_location = CoordinatorLocator(
             self.admin, self.advertised_metadata, self.leader_liveness, self.authorizer
@@ -372,21 +393,6 @@ class Broker:
             self.node_id, self.replicas, self.coordinators, self.shares.coordinators.runtime, self.metadata
         )
         self.survey = ClusterCollector(self.reporter, self.rpc, self.metadata, self.clock)
-
-    def _connect_queries(self) -> None:
-        """Give each part the functions with which it asks a part that is created later.
-
-        None of them has a default, because a missing line here would then switch a safeguard off without an error.
-        """
-        self.links.find_route = self.router.find_route
-        self.rpc.find_route = self.health_monitor.find_route
-        self.health_watch.last_announced = lambda: self.lease.health
-        self.controller.in_use = self.replicas.in_use
-        self.controller.compare_logs = self.leaderless.compare_logs
-        self.lease.is_only_voter = self.controller.is_only_voter
-        self.lease.has_damage = lambda: self.repairs.has_damage() or self.scrub.has_contested_batches()
-        self.lease.measure = self.health_monitor.measurements
-        self.admin.check_store = self.object_storage.check_store
 
     def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
         """React to each new metadata image, as Kafka's `BrokerMetadataPublisher` does."""

@@ -73,5 +73,4 @@ class MessagingServices:
         )
         self.retry_log_deleter = RetryLogDeleter(dependencies, broker.coordinators, admin)
         self.member_notifier = MemberNotifier(broker.coordinators, self.deliveries, rpc)
-        broker.groups.retry_logs = self.retry_log_deleter
         broker.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)

@@ -33,7 +33,7 @@ class ShareServices:
         topic = CoordinatorTopic(InternalTopic(admin, SHARE_STATE_TOPIC), metadata, broker.leader_liveness)
         self.coordinators = ShareCoordinators(broker.replicas, broker.partitions, topic, admin, rpc, broker.clock, rng)
         self._group_coordinators = broker.coordinators
-        states = GroupStates(broker.coordinators, admin, broker.lease, rng)
+        states = self.states = GroupStates(broker.coordinators, admin, broker.lease, rng, lambda: self.leaders.loads)
         dependencies = LeaderDependencies(
             states=self.coordinators.states,
             intents=rpc.register(ASK_SHARE_INTENT, states, broker.group_location),
@@ -45,9 +45,7 @@ class ShareServices:
             limited_log=limited_log,
             load_starts=asyncio.Semaphore(LOADS_PER_STEP),
         )
-        self.leaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
-        states.loads = self.leaders.loads
-        broker.groups.delete_share_states = states.delete_all
+        self.leaders: SharePartitionLeaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
         self.groups = ShareGroupService(broker.coordinators, states, metadata, access, broker.groups.audit, limited_log)
         self.fetch = ShareFetchService(
             self.leaders, broker.fetch, broker.partitions, metadata, access, settings, counters.traffic

@@ -248,8 +248,8 @@ class ProxiedConnection(asyncio.BufferedProtocol):
         self._paused: asyncio.TimerHandle | None = None
         """While the client reads too slowly: the timer that closes its connection."""
         self.name = self.host = self.address = ""
-        self.fileno: int
-        """Of the client's socket."""
+        self.fileno = -1
+        """Of the client's socket, once it is connected."""
         self.certificate = b""
         """The client's verified certificate as DER, if it has presented one."""
 

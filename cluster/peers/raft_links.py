@@ -75,13 +75,15 @@ class RaftLinks:
     process dead.
     """
 
-    def __init__(self, network: PeerNetwork, node_id: int, rng: random.Random) -> None:
+    def __init__(
+        self, network: PeerNetwork, node_id: int, rng: random.Random, find_route: Callable[[int], Route]
+    ) -> None:
         self.on_change: Callbacks[()] = Callbacks()
         self.refused = asyncio.Event()
         """Set whenever a peer refuses this node. The task that waits for it clears it."""
         self.on_death: Callbacks[int] = Callbacks()
         self.on_death.add(self._report_death)
-        self.find_route: Callable[[int], Route]
+        self.find_route = find_route
         """Returns the nodes that relay messages to a node."""
         self._network = network
         self._node_id = node_id

@@ -1,16 +1,21 @@
-"""Exchanges routes with the peers, in pings and their answers. `routes.py` decides."""
+"""Chooses the route of everything that this node sends to another one.
 
-from collections.abc import Collection
+Around a silent link, routes come from the peers, in pings and their answers (`routes.py`). Around a link that is only
+slow or broken, the requests of clients take one relay, which follows from the controller's list of degraded links.
+"""
+
+from collections.abc import Callable, Collection
 from typing import Annotated
 
 import msgspec
 
-from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork
+from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, TrafficClass
 from ottla.cluster.peers.raft_links import PING, RaftLinks
 from ottla.cluster.peers.routes import MAX_WANTED, OnwardRoute, Route, Routes
 from ottla.common.clock import Clock
+from ottla.kraft.metadata.degradation import Health
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.records import ROUTES_LEVEL
+from ottla.kraft.metadata.records import RELAY_LEVEL, ROUTES_LEVEL
 from ottla.kraft.metadata_cache import Metadata
 
 _wanted = msgspec.msgpack.Decoder(Annotated[list[int], msgspec.Meta(max_length=MAX_WANTED)])
@@ -20,7 +25,17 @@ _offers = msgspec.msgpack.Decoder(Annotated[dict[int, OnwardRoute], msgspec.Meta
 class Router:
     """Keeps this node's routes up to date. `HealthMonitor` schedules the pings."""
 
-    def __init__(self, node_id: int, network: PeerNetwork, links: RaftLinks, metadata: Metadata, clock: Clock) -> None:
+    def __init__(
+        self,
+        node_id: int,
+        network: PeerNetwork,
+        links: RaftLinks,
+        metadata: Metadata,
+        clock: Clock,
+        health: Callable[[], Health],
+    ) -> None:
+        self._node_id = node_id
+        self._health = health
         self._network = network
         self._links = links
         self._metadata = metadata
@@ -30,6 +45,15 @@ class Router:
     def find_route(self, node_id: int) -> Route:
         """Return the nodes that relay messages to a node; none unless the link to it is silent."""
         return self._routes.find(node_id, self._now_ms())
+
+    def find_request_route(self, node_id: int, traffic: TrafficClass) -> Route:
+        """Return the nodes that relay requests to a node. All avoid a silent link, and those of clients any bad one."""
+        health, image = self._health(), self._metadata.image
+        if traffic is TrafficClass.CLIENTS and health.degradations and image.metadata_level >= RELAY_LEVEL:
+            peers = (peer for peer, broker in image.brokers.items() if not broker.fenced and peer != self._node_id)
+            if (relay := health.present().relay(self._node_id, node_id, peers)) is not None:
+                return (relay,)
+        return self.find_route(node_id)
 
     def set_peers(self, peer_ids: Collection[int]) -> None:
         """Set the peers that get pings."""

@@ -114,13 +114,19 @@ RELAY: RpcMethod[RelayRequest, bytes] = RpcMethod("Relay", RelayRequest, bytes, 
 class PeerRpc:
     """Sends requests to other nodes by their ids, and knows the handlers of this node."""
 
-    def __init__(self, node_id: int, network: PeerNetwork, addresses: AddressBook) -> None:
+    def __init__(
+        self,
+        node_id: int,
+        network: PeerNetwork,
+        addresses: AddressBook,
+        find_route: Callable[[int, TrafficClass], Route],
+    ) -> None:
         self.node_id = node_id
         self._network = network
         self._addresses = addresses
         self.endpoints: dict[str, RpcEndpoint[Any, Any]] = {}
         """The endpoint of each method, by name."""
-        self.find_route: Callable[[int, TrafficClass], Route]
+        self.find_route = find_route
         """Returns the nodes that relay a class of requests to a node."""
         self.register(RELAY, self)
 

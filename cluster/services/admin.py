@@ -62,13 +62,14 @@ class AdminService(MetadataView):
         quotas: ClientQuotas | None = None,
         *,
         authorizer: Authorizer,
+        check_store: Callable[[str], Awaitable[None]],
     ) -> None:
         super().__init__(node_id, controller, metadata, static, follower, advertised_metadata, authorizer=authorizer)
         self._quotas = quotas
         self._limited_log = RateLimitedLogger(log)
         self.on_change: Callbacks[Caller, ControllerRequest, Reply | None] = Callbacks()
         """Runs for each request that the controller has answered, or with None if its outcome is unknown."""
-        self.check_store: Callable[[str], Awaitable[None]]
+        self.check_store = check_store
         """Raises OttlaError unless the nodes can use the object store with this URL."""
 
     async def change(

@@ -130,6 +130,8 @@ class GroupService:
         clock: Clock,
         authorizer: Authorizer,
         lease: BrokerLease,
+        delete_share_states: Callable[[str], Awaitable[None]],
+        retry_logs: Callable[[], RetryLogDeletion],
     ) -> None:
         self._coordinators = coordinators
         self._metadata = metadata
@@ -138,10 +140,9 @@ class GroupService:
         self._authorizer = authorizer
         self._lease = lease
         self.audit = GroupAudit(clock)
-        self.delete_share_states: Callable[[str], Awaitable[None]]
-        """Deletes the states of a share group. The services of share groups set it."""
-        self.retry_logs: RetryLogDeletion
-        """The node sets it."""
+        self.delete_share_states = delete_share_states
+        """Deletes the states of a share group."""
+        self.retry_logs = retry_logs
 
     async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
         """Add a member. This waits until the group has its next generation."""
@@ -399,11 +400,11 @@ class GroupService:
             if group_id in shard.require_loaded().groups.share.groups:
                 await self.delete_share_states(group_id)
             await shard.call(Delete(group_id))
-        self.retry_logs.group_deleted(group_id)
+        self.retry_logs().group_deleted(group_id)
 
     async def kept_topics(self, caller: Caller, group_id: str, max_wait_s: float) -> dict[str, str]:
         """After `delete`, return why each of the group's remaining topics stays, if the caller may describe it."""
-        kept = await self.retry_logs.kept_topics(group_id, max_wait_s)
+        kept = await self.retry_logs().kept_topics(group_id, max_wait_s)
         return {name: kept[name] for name in kept if self._authorizer.allows(caller, "GetMetadata", TOPIC, name)}
 
     async def delete_offsets(

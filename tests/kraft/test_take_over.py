@@ -13,6 +13,7 @@ from ottla.common.callbacks import Callbacks
 from ottla.common.histogram import Durations
 from ottla.kraft.health_watch import HealthWatch
 from ottla.kraft.metadata.controller import Controller
+from ottla.kraft.metadata.degradation import HEALTHY
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
@@ -42,8 +43,7 @@ async def test_the_previous_controller_is_suspected() -> None:
     driver: Any = SimpleNamespace(node_id=1, node=node, on_leadership=Callbacks(), read=lambda: asyncio.sleep(0))
     nobody: Any = SimpleNamespace(dead=())
     disk: Any = None
-    health = HealthWatch(driver, SetClock(), {}, 100)
-    health.last_announced = lambda: health.health
+    health = HealthWatch(driver, SetClock(), {}, 100, lambda: HEALTHY)
     controller = QuorumController(
         Controller(random.Random(1), {}, random.Random(2)),
         leases,

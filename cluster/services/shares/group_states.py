@@ -6,7 +6,7 @@ member only gets a partition whose start offset is stored, and the group knows o
 
 import asyncio
 import random
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from uuid import UUID
 from weakref import WeakValueDictionary
@@ -43,10 +43,15 @@ class GroupStates:
     """Tells the leaders of partitions what their states should be. One change of a group runs at a time."""
 
     def __init__(
-        self, coordinators: Coordinators, metadata_view: MetadataView, lease: BrokerLease, rng: random.Random
+        self,
+        coordinators: Coordinators,
+        metadata_view: MetadataView,
+        lease: BrokerLease,
+        rng: random.Random,
+        loads: Callable[[], RpcEndpoint[LoadSharePartition, SharePartitionOffsets]],
     ) -> None:
-        self.loads: RpcEndpoint[LoadSharePartition, SharePartitionOffsets]
-        """Reaches the leaders. They call this object in turn, so it is set afterwards."""
+        self.loads = loads
+        """Returns the endpoint of the leaders, which are created later because they call this object."""
         self._coordinators = coordinators
         self._metadata_view = metadata_view
         self._lease = lease
@@ -178,7 +183,7 @@ class GroupStates:
                 if topic is None:
                     raise UnknownTopicError(f"no topic has the id {key.topic_id}")
                 request = LoadSharePartition(key, topic.name, has_change)
-                results[key] = await self.loads.call_target(request, WRITE_TIMEOUT_S, WRITE_TIMEOUT_S)
+                results[key] = await self.loads().call_target(request, WRITE_TIMEOUT_S, WRITE_TIMEOUT_S)
             except PeerGoneError as error:
                 results[key] = CoordinatorNotAvailableError(f"{error}: try again")
             except OttlaError as error:

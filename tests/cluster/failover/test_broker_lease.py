@@ -104,9 +104,10 @@ def made(controller: Controller) -> BrokerLease:
         heartbeat_interval_ms=HEARTBEAT_MS,
         session_timeout_ms=SESSION_MS,
         suspect_ms=HEARTBEAT_MS,
+        is_only_voter=lambda: False,
+        has_damage=lambda: False,
+        measure=Measurements,
     )
-    lease.is_only_voter = lease.has_damage = lambda: False
-    lease.measure = Measurements
     lease.on_registration.add(lambda: controller.told.append(controller.broker_epoch))
     for turn in (lease.on_begin, lease.on_lapse):
         turn.add(lambda: controller.turned.append(lease.holds))

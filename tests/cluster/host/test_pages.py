@@ -19,8 +19,7 @@ from ottla.lab.loop import simulate
 class _Node:
     def __init__(self, node_id: int, host: Any) -> None:
         self.health = {"ready": True, "started": True, "reason": ""}
-        self.rpc = PeerRpc(node_id, host, host)
-        self.rpc.find_route = lambda *_: ()
+        self.rpc = PeerRpc(node_id, host, host, lambda *_: ())
         metrics = MetricsPage(self, labels(node=node_id))
         own: dict[str, HttpPage] = {"/readyz": self, "/startupz": self, "/metrics": metrics, "/public_metrics": metrics}
         self.pages = host_pages(self.rpc, [1, 102, 103], own)

@@ -46,7 +46,7 @@ def remove(
         nobody: Any = None
         driver: Any = SimpleNamespace(node=Driver().status())
         locator = ControllerLocator(driver, nobody)
-        handler = QuorumService(Driver(), nobody, PeerRpc(1, nobody, nobody), locator, clock)
+        handler = QuorumService(Driver(), nobody, PeerRpc(1, nobody, nobody, lambda *_: ()), locator, clock)
         await handler.remove(node)
 
     simulate(run())

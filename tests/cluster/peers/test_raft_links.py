@@ -60,7 +60,7 @@ def test_a_peer_that_dies_while_a_stream_is_opened_is_told_at_once() -> None:
             told.append(node_id)
             died.set()
 
-        links = RaftLinks(_Dying(), 1, random.Random(1))
+        links = RaftLinks(_Dying(), 1, random.Random(1), lambda _: ())
         links.on_death.add(hear)
         links.connect({2: "b:1"})
         async with asyncio.TaskGroup() as tasks:
@@ -120,7 +120,7 @@ class _Asked(_Dying):
 @asynccontextmanager
 async def _linked(network: _Asked) -> AsyncIterator[RaftLinks]:
     """Yield the links to one peer, with an open stream."""
-    links = RaftLinks(network, 1, random.Random(1))
+    links = RaftLinks(network, 1, random.Random(1), lambda _: ())
     links.connect({2: "b:1"})
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(links.maintain_links())

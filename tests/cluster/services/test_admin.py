@@ -3,6 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -38,7 +39,7 @@ class Controller:
 def test_a_starting_node_does_not_report_topics_as_missing() -> None:
     """I9: "no such topic" from an empty image makes clients give up."""
     follower = SimpleNamespace(is_following=False)
-    admin = AdminService(1, None, MetadataCache(), {}, follower, None, authorizer=AllowAll())  # type: ignore[arg-type]
+    admin = AdminService(1, None, MetadataCache(), {}, follower, None, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
     with pytest.raises(NotCaughtUpError) as raised:
         admin.current_image()
     assert raised.value.retriable
@@ -58,7 +59,9 @@ def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> 
     )
     begun: Any = SimpleNamespace(is_following=True)
     nothing: Any = None
-    admin = AdminService(1, nothing, MetadataCache(image), {}, begun, nothing, authorizer=AllowAll())
+    admin = AdminService(
+        1, nothing, MetadataCache(image), {}, begun, nothing, authorizer=AllowAll(), check_store=AsyncMock()
+    )
     assert [admin.config_resources(kind) for kind in kinds] == [["a", "b"], ["m"], []]
     values = {each.key: each.value for each in admin.configs(ConfigResource(ResourceType.GROUP, "a"))}
     assert values[SESSION] == "50001"
@@ -87,5 +90,7 @@ def test_a_config_file_applies_to_its_own_node() -> None:
     """`auto.create.topics.enable=false` in a config file was silently ignored."""
     key = "auto.create.topics.enable"
     for static, wanted in (({}, True), ({key: "false"}, False)):
-        admin = AdminService(1, None, MetadataCache(), static, None, None, authorizer=AllowAll())  # type: ignore[arg-type]
+        admin = AdminService(
+            1, None, MetadataCache(), static, None, None, authorizer=AllowAll(), check_store=AsyncMock()
+        )  # type: ignore[arg-type]
         assert broker_value(admin.own_settings_layers(), key) is wanted

@@ -1,6 +1,7 @@
 """The offsets topic follows the node's settings and the available brokers."""
 
 from collections.abc import Callable, Iterable
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -52,7 +53,7 @@ def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
 
     async def run() -> None:
         early = StartupTopicCreation(Controller(lab, comes_at), (1, 2, 3), lab)  # type: ignore[arg-type]
-        admin = AdminService(1, early, lab, {}, None, None, authorizer=AllowAll())  # type: ignore[arg-type]
+        admin = AdminService(1, early, lab, {}, None, None, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
         with pytest.raises(CoordinatorNotAvailableError, match="being created"):
             await CoordinatorLocator(admin, lab, NobodyIsSuspected(), AllowAll()).coordinator(ANYBODY, "g")
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -35,7 +36,9 @@ class Controller:
 
 def change(request: ControllerRequest) -> tuple[Reply, list[int]]:
     controller = Controller()
-    admin = AdminService(1, controller, lambda: EMPTY_IMAGE, {}, lambda: True, None, authorizer=AllowAll())  # type: ignore[arg-type]
+    admin = AdminService(
+        1, controller, lambda: EMPTY_IMAGE, {}, lambda: True, None, authorizer=AllowAll(), check_store=AsyncMock()
+    )  # type: ignore[arg-type]
     return simulate(admin.change(ANYBODY, request, None)), controller.asked
 
 
@@ -79,7 +82,7 @@ def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) 
         other = asyncio.create_task(somebody_else())
         early: Any = NotesTurns()
         nothing: Any = None
-        admin = AdminService(1, early, nothing, {}, nothing, nothing, authorizer=AllowAll())
+        admin = AdminService(1, early, nothing, {}, nothing, nothing, authorizer=AllowAll(), check_store=AsyncMock())
         await admin.change(ANYBODY, topics(10 * ITEMS_PER_REQUEST), None)
         other.cancel()
 

@@ -151,7 +151,7 @@ def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent()
 
     admin: Any = Admin()
     nobody: Any = None
-    peers = PeerRpc(1, nobody, nobody)
+    peers = PeerRpc(1, nobody, nobody, lambda *_: ())
     handler = PublishService(1, nobody, admin, peers, nobody, TopicSettings(1, {}))
     simulate(handler.check_size("t", bytes(1000)))
     assert admin.asked == 0

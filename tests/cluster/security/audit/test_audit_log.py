@@ -117,7 +117,14 @@ def test_only_accepted_changes_are_logged() -> None:
 async def test_a_cancelled_change_is_logged_without_its_values() -> None:
     nothing: Any = None
     admin = AdminService(
-        1, Mock(call=lambda *_: asyncio.Event().wait()), nothing, {}, nothing, nothing, authorizer=AllowAll()
+        1,
+        Mock(call=lambda *_: asyncio.Event().wait()),
+        nothing,
+        {},
+        nothing,
+        nothing,
+        authorizer=AllowAll(),
+        check_store=AsyncMock(),
     )
     events: list[AuditEvent] = []
     admin.on_change.add(lambda *change: events.extend(change_events(*change)))
