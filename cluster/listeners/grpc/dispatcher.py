@@ -21,7 +21,7 @@ from ottla.cluster.listeners.grpc.limits.bounds import check_entries, check_nest
 from ottla.cluster.listeners.grpc.limits.decoding import decode_request
 from ottla.cluster.listeners.grpc.limits.throttling import DELAY_MAX_S, CallThrottle
 from ottla.cluster.listeners.grpc.logins import Logins
-from ottla.cluster.listeners.grpc.table import Limits, Method
+from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import RequestAccess
@@ -82,7 +82,7 @@ class Dispatcher:
 
             # 6. Authorization. The guard calls the handler, because it may remove denied items from the request and
             # hidden ones from the response. A row without a guard says who checks the rights instead.
-            if method.guard is not None and self._authorizer.enabled:
+            if self._authorizer.enabled and not isinstance(method.guard, NoGuard):
                 work = method.guard(RequestAccess(self._authorizer, caller, method.name), request, handler)
             else:
                 work = handler(request)

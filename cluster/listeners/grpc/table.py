@@ -47,12 +47,28 @@ class Limits(enum.Enum):
     BY_HANDLER = enum.auto()
 
 
+class NoGuard(enum.Enum):
+    """Why a row has no guard: the rights are checked elsewhere, or there are none to check."""
+
+    PER_PARTITION = enum.auto()
+    """`ServedPartitions` checks the rights each time that it looks up a partition."""
+    PER_MESSAGE = enum.auto()
+    """The handler checks each message, because a right may end while a stream is open."""
+    BY_SERVICE = enum.auto()
+    """The service leaves out denied items, once for all listeners."""
+    UNCHECKED = enum.auto()
+    """The method needs no rights."""
+
+
+PER_PARTITION, PER_MESSAGE, BY_SERVICE, UNCHECKED = NoGuard
+
+
 @dataclass(frozen=True)
 class Method:
     """A row of the table."""
 
     name: str
-    guard: guards.GrpcGuard | None
+    guard: guards.GrpcGuard | NoGuard
     queue: Queue = Queue.CONTROL
     quota: str | None = None
     """The quota for the call's bytes. The quota for request time applies to all methods."""
@@ -75,16 +91,6 @@ class Method:
         """The class of its requests."""
         return GetMessageClass(self.descriptor.input_type)
 
-
-# The reasons for a row without a guard.
-PER_PARTITION = None
-"""`ServedPartitions` checks the rights each time that it looks up a partition."""
-PER_MESSAGE = None
-"""The handler checks each message, because a right may end while a stream is open."""
-BY_SERVICE = None
-"""The service leaves out denied items, once for all listeners."""
-FREE = None
-"""The method needs no rights."""
 
 _ROWS = (
     # MessagingService
@@ -117,7 +123,7 @@ _ROWS = (
     Method("DescribeGroups", guards.describe_groups),
     Method("DeleteGroups", guards.delete_groups),
     # AdminService
-    Method("DescribeCluster", FREE),
+    Method("DescribeCluster", UNCHECKED),
     Method("GetMetadata", guards.get_metadata),
     Method("CreateTopics", guards.create_topics),
     Method("DeleteTopics", guards.delete_topics),

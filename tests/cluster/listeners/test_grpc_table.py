@@ -6,7 +6,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from ottla.cluster.listeners.grpc.guards import whole_cluster
 from ottla.cluster.listeners.grpc.server import GrpcServices
-from ottla.cluster.listeners.grpc.table import METHODS, SERVICES, Limits
+from ottla.cluster.listeners.grpc.table import METHODS, SERVICES, Limits, NoGuard
 from ottla.cluster.security.authorization.requirements import CLUSTER, REQUIRED
 
 
@@ -21,10 +21,15 @@ def test_each_method_has_a_row_and_a_handler_for_its_messages() -> None:
 
 
 def test_only_these_methods_have_no_guard() -> None:
-    assert {name for name, row in METHODS.items() if row.guard is None} == {
+    assert {name for name, row in METHODS.items() if isinstance(row.guard, NoGuard)} == {
         *("Produce", "StreamProduce", "Fetch", "StreamFetch", "ListOffsets", "DeleteRecords"),
         *("StreamPublish", "Read", "Consume", "WatchMember", "ListTransactions", "DescribeCluster"),
     }
+
+
+def test_a_method_is_unchecked_only_if_it_needs_no_right() -> None:
+    for name, row in METHODS.items():
+        assert (row.guard is NoGuard.UNCHECKED) == (not REQUIRED[name].rights), name
 
 
 def test_the_guard_for_the_cluster_is_used_where_no_other_right_is_needed() -> None:
@@ -35,4 +40,4 @@ def test_the_guard_for_the_cluster_is_used_where_no_other_right_is_needed() -> N
 def test_no_row_of_a_stream_asks_for_a_step_that_streams_do_not_have() -> None:
     for name, row in METHODS.items():
         assert (row.limits is Limits.BY_HANDLER) == (row.descriptor.client_streaming or name == "Read"), name
-        assert not (row.descriptor.server_streaming and (row.guard or row.http)), name
+        assert not (row.descriptor.server_streaming and (callable(row.guard) or row.http)), name
