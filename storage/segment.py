@@ -1,4 +1,23 @@
-"""A data file of a partition log, with its sparse indexes."""
+"""A data file of a partition log, with its sparse indexes.
+
+The file is a sequence of record batches, exactly as clients fetch them. It is the only source of truth: the offset,
+time and transaction indexes can be rebuilt from it. A segment goes through these states:
+
+- *Active*: the last segment of its log. `append` extends the file and the indexes in memory. It does not sync.
+- *Closed*: the log has rolled. `save_indexes` writes the side files, and `release_indexes` frees the memory of a
+  segment that nobody reads. A later read loads them again, or rebuilds them if they are missing or damaged.
+- *Truncated*: `truncate` lowers `size` in memory, and the log continues in a new segment. So the first `size` bytes of
+  a file never change, and threads can read them without a lock. Compaction and repairs also write new files.
+
+`read` finds its position through the offset index, or continues where an earlier read has ended. It checks the CRC,
+offset and leader epoch of each batch. A batch's own CRC cannot show that the batch belongs to this log, for example
+after a misdirected write. So the index also has sums of the CRCs, with which a read compares its batches
+(`read_evidence.py`).
+
+If a check fails, the read raises an error, and `rescan` later finds the damaged ranges. The other batches stay
+readable. These must never happen: a read returns a damaged batch, or skips offsets without an error because they are
+damaged.
+"""
 
 import errno
 from collections.abc import Callable, Hashable, Iterator, Mapping

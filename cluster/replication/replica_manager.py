@@ -1,4 +1,24 @@
-"""Manages all replicas of this broker: their logs, roles and fetchers."""
+"""Manages all replicas of this broker: their logs, roles and fetchers.
+
+The controller decides where replicas live and which one leads. `MetadataFollower` passes each decision on to here:
+
+    adopt, prepare          lead, follow                 retire                   delete, set_aside
+    --------------> no role ------------> leader or follower ------> not registered ----------------> no log
+
+`lead`, `follow` and `retire` never await, so no request sees a role that the metadata has ended. Creating and removing
+logs needs the disk, and happens afterwards. After an I/O error a replica is *offline*, and takes no role.
+
+Records travel in one stream for each pair of brokers, however many partitions they share. A `ReplicaFetcher` for each
+leader receives them, and a `LeaderSession` for each follower sends them. One `GroupCommit` syncs all logs, and reports
+to `log_flushed`. There, a leader may advance its high watermark, and a follower acknowledges the records.
+
+A leader never changes its ISR by itself. `IsrProposals` asks the controller, and `update` applies the committed change.
+
+These must never happen:
+
+- A replica follows two leaders. Each change of role first ends the old subscription (`_unfollow`).
+- A log is deleted only because the metadata does not know it. It may be the last copy, so `set_aside` keeps it.
+"""
 
 import asyncio
 import logging

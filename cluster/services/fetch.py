@@ -1,4 +1,24 @@
-"""Fetch: reads committed records or waits for them. All listeners call it."""
+"""Fetch: reads committed records or waits for them. All listeners call it.
+
+`read` serves one partition in one step: it checks the rights, the lease and the role, and then reads from the page
+cache or from the cache of the object store. If the data is not there, it is loaded, and the whole read runs again.
+So its checks always hold for the records that it returns.
+
+`fetch` builds Kafka's long poll from such reads, and `_PartialFetch` holds its results:
+
+1. Read each partition, within the limits of the request and of the listener's send budget.
+2. If that gives less than `min_bytes` and no urgent result, wait. Each commit makes it read that partition again.
+   Large results are dropped during the wait and read again at its end, because a client may make it wait for long.
+3. If only downloads from the object store are pending, wait briefly for them.
+
+Errors belong to single partitions, so they are returned in the results. These must never happen:
+
+- A client gets records at or above the high watermark. Unless it reads uncommitted, the limit is the last stable
+offset.
+- A replaced leader says that an offset is beyond the end of the log. The client would reset a valid position, so the
+  node first confirms that it still leads (`is_beyond_end`).
+- A batch that exceeds the limits blocks its reader forever. The first batch of a response may have any size.
+"""
 
 import asyncio
 import sys
