@@ -44,6 +44,7 @@ from ottla.cluster.node.node_access import NodeAccess
 from ottla.cluster.node.node_events import NodeEvents
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.platform import HostMember, HostPlatform, Platform
+from ottla.cluster.peers.incarnation import VERSION
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.standby_channels import keep_standby_channels
 from ottla.cluster.services.address_quotas import AddressQuotas
@@ -113,6 +114,7 @@ class Node:
     async def run_node(self) -> None:
         """Open the data directory, join the cluster and serve. Raises OttlaError when the node cannot run."""
         config = self._config
+        log.info("starting", version=VERSION)
         _log_settings(config)
         disk = self._platform.mount(config.log_dir)
         try:

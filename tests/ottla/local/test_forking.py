@@ -6,6 +6,7 @@ import select
 import subprocess
 import sys
 from collections.abc import Iterator
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -56,6 +57,7 @@ def test_forked_nodes_keep_nothing_of_the_command_that_started_them(folder: Path
         assert os.getsid(pid) == pid
         assert title(pid).startswith(f"ottla node{node.node_id} ")
         assert "serving" in processes.last_lines(node, 100)
+        assert f"version={version('ottla')}" in processes.last_lines(node, 100)
 
     again = local("kill", "1", "--dir", str(folder)), local("start", "1", "--dir", str(folder))
     assert [done.returncode for done in again] == [0, 0], again
