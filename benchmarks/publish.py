@@ -54,6 +54,8 @@ LOADS = {
     "publish-1": Load("`Publish`, 1 caller", "publish", 1, peers=[*PEERS]),
     "publish-64": Load("`Publish`, 64 callers", "publish", 64, peers=[*PEERS]),
     "publish-512": Load("`Publish`, 512 callers", "publish", 512, peers=[*PEERS]),
+    # etcd has one log, so this is the closest comparison with it.
+    "publish-64-one-log": Load("`Publish` to one partition, 64 callers", "publish", 64, partitions=1, peers=[*PEERS]),
     "conditional-64": Load("`PublishConditional`, 64 callers, and a `Read` for their cursor", "conditional", 64),
     "streams-64": Load("`StreamPublish`, 64 streams", "streams", 64),
     "streams-512": Load("`StreamPublish`, 512 streams", "streams", 512),
