@@ -8,6 +8,9 @@ Time comes from the event loop, and all other external dependencies come through
 simulator runs this same class (docs/contributing/simulator.md).
 """
 
+# The lambdas refer to parts that do not exist yet.
+# ruff: noqa: PLW0108
+
 import random
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock

@@ -4,7 +4,8 @@ import time
 from collections.abc import Iterable
 
 from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, ConsumerGroupType
-from confluent_kafka.admin import AdminClient, MemberAssignment, MemberDescription  # type: ignore[attr-defined]
+from confluent_kafka.admin import AdminClient, MemberAssignment  # type: ignore[attr-defined]
+from confluent_kafka.admin import MemberDescription as KafkaMemberDescription  # type: ignore[attr-defined]
 
 from ottla.client.group_description import GroupDescription, MemberDescription, PartitionDescription
 from ottla.client.kafka.errors import retry_while_unavailable

@@ -69,6 +69,8 @@ class ListenerUnderTest:
             HarnessClock(self.harness),
             AllowAll(),
             AsyncMock(),
+            AsyncMock(),
+            AsyncMock(),
         )
         self.groups = KafkaGroups(handler, HarnessClock(self.harness))
         self.describe = KafkaConsumerGroupDescribe(handler, self)

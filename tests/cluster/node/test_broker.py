@@ -1,8 +1,6 @@
 """A whole broker in a cluster: serving, startup, shutdown, and state after a restart."""
 
-import ast
 import asyncio
-import inspect
 from collections.abc import Awaitable, Callable
 from uuid import UUID
 
@@ -304,23 +302,3 @@ def test_a_deleted_topic_is_gone_from_every_broker() -> None:
         await until(nowhere, 5.0, "no replica of it")
 
     run(work)
-
-
-def declared_without_value(part: object) -> list[str]:
-    """Return the attributes that a part's class declares as `self.name: Type`, for another part to set."""
-    nodes = ast.walk(ast.parse(inspect.getsource(type(part))))
-    targets = (node.target for node in nodes if isinstance(node, ast.AnnAssign) and node.value is None)
-    return [target.attr for target in targets if isinstance(target, ast.Attribute)]
-
-
-def test_every_query_between_the_parts_is_connected() -> None:
-    """Some are first used in an emergency, such as `compare_logs` in an unclean election."""
-
-    async def work(cluster: SimCluster) -> None:
-        (broker,) = cluster.brokers()
-        parts = [part for part in vars(broker).values() if type(part).__module__.startswith("ottla.")]
-        is_set = {name: hasattr(part, name) for part in parts for name in declared_without_value(part)}
-        assert {"compare_logs", "has_damage", "retry_logs"} <= is_set.keys()
-        assert [name for name in is_set if not is_set[name]] == []
-
-    run(work, nodes=1)

@@ -46,8 +46,7 @@ class Wires:
 
 def direct_rpc(node_id: int, network: Any) -> PeerRpc:
     """Return the RPCs of a node that needs no relay."""
-    rpc = PeerRpc(node_id, network, network, lambda *_: ())
-    return rpc
+    return PeerRpc(node_id, network, network, lambda *_: ())
 
 
 @pytest.fixture

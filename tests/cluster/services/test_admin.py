@@ -90,7 +90,6 @@ def test_a_config_file_applies_to_its_own_node() -> None:
     """`auto.create.topics.enable=false` in a config file was silently ignored."""
     key = "auto.create.topics.enable"
     for static, wanted in (({}, True), ({key: "false"}, False)):
-        admin = AdminService(
-            1, None, MetadataCache(), static, None, None, authorizer=AllowAll(), check_store=AsyncMock()
-        )  # type: ignore[arg-type]
+        parts: Any = (1, None, MetadataCache(), static, None, None)
+        admin = AdminService(*parts, authorizer=AllowAll(), check_store=AsyncMock())
         assert broker_value(admin.own_settings_layers(), key) is wanted

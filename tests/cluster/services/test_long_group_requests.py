@@ -46,6 +46,8 @@ class Node:
             SetClock(wall=self.harness.clock.wall_ms),
             AllowAll(),
             AsyncMock(),
+            AsyncMock(),
+            AsyncMock(),
         )
 
     def shard(self, _group_id: str) -> "Node":

@@ -36,9 +36,8 @@ class Controller:
 
 def change(request: ControllerRequest) -> tuple[Reply, list[int]]:
     controller = Controller()
-    admin = AdminService(
-        1, controller, lambda: EMPTY_IMAGE, {}, lambda: True, None, authorizer=AllowAll(), check_store=AsyncMock()
-    )  # type: ignore[arg-type]
+    parts: Any = (1, controller, lambda: EMPTY_IMAGE, {}, lambda: True, None)
+    admin = AdminService(*parts, authorizer=AllowAll(), check_store=AsyncMock())
     return simulate(admin.change(ANYBODY, request, None)), controller.asked
 
 

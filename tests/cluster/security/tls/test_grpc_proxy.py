@@ -151,12 +151,12 @@ async def test_a_local_process_cannot_pose_as_another_connection(
         forged.connect(proxy._target)
         inner = await asyncio.open_connection(sock=forged)
         accepted: asyncio.Queue[Streams] = asyncio.Queue()
-        proxy = await asyncio.start_server(lambda *streams: accepted.put_nowait(streams), HOST, 0)
-        port = proxy.sockets[0].getsockname()[1]
+        impostor = await asyncio.start_server(lambda *streams: accepted.put_nowait(streams), HOST, 0)
+        port = impostor.sockets[0].getsockname()[1]
         async with asyncio.TaskGroup() as tasks, grpc.aio.insecure_channel(f"{HOST}:{port}") as channel:
             answer = tasks.create_task(caller_on(channel))
             outer = await accepted.get()
-            proxy.close()
+            impostor.close()
             tasks.create_task(copy_bytes(outer[0], inner[1]))
             tasks.create_task(copy_bytes(inner[0], outer[1]))
             assert await answer == "UNAVAILABLE"
