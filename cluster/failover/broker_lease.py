@@ -97,6 +97,7 @@ class BrokerLease:
         has_damage: Callable[[], bool],
         measure: Callable[[], Measurements],
     ) -> None:
+        """`is_only_voter`: this node is the active controller and has no other voters. `has_damage`: in any log."""
         self.on_begin: Callbacks[()] = Callbacks()
         """Runs when `holds` has become true."""
         self.on_lapse: Callbacks[()] = Callbacks()
@@ -108,10 +109,7 @@ class BrokerLease:
         self.on_registration: Callbacks[()] = Callbacks()
         """Runs when the broker has a new broker epoch."""
         clock.on_compared.add(self.renew_soon)
-        self.is_only_voter = is_only_voter
-        """Returns whether this node is the active controller of a quorum without other voters."""
-        self.has_damage = has_damage
-        """Returns whether a log of this node has damage that is not repaired yet."""
+        self.is_only_voter, self.has_damage, self.measure = is_only_voter, has_damage, measure
         self._controller = controller
         self._incarnation = incarnation
         self._metadata = metadata
@@ -151,8 +149,6 @@ class BrokerLease:
         """The degraded brokers, as of the controller's last answer."""
         self.on_health: Callbacks[Health] = Callbacks()
         """Runs when `health` has changed."""
-        self.measure = measure
-        """Returns the measurements for a heartbeat."""
         self.registered = asyncio.Event()
         self.unfenced = asyncio.Event()
         self.may_stop = asyncio.Event()
