@@ -424,7 +424,7 @@ class Dispatcher:
 
     async def leave(self) -> None:
         """Write that the owner left properly, so that no handler is suspected of ending this process. Call it after
-        `run`.
+        `settle` and the last commit.
         """
         await (await self._retry_log.send(RetryLogRecord(RetryRecordType.LEFT)))
 

@@ -87,7 +87,7 @@ class RetryLog:
 
     async def renew_claim(self, committed: int) -> None:
         """Write a new claim, so that the log is valid without the records before it. Returns when the task that waits
-        for `redriven` has seen everything written before.
+        for `next_redrive` has seen everything written before.
         """
         await (await self.send(RetryLogRecord(RetryRecordType.LEFT)))
         await self._new_claim(committed)
@@ -148,7 +148,7 @@ class RetryLog:
             self._seen.extend(await self._tail.read())
 
     async def until_seen(self, offset: int) -> None:
-        """Wait until the task that waits for `redriven` has seen a record: it was then written before any other
+        """Wait until the task that waits for `next_redrive` has seen a record: it was then written before any other
         member's claim.
         """
         while self._seen_to < offset:

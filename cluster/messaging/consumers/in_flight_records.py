@@ -220,6 +220,7 @@ class InFlightRecords:
                     offset=call.offset,
                     reason=str(error),
                 )
+                # There is nothing left to deliver, so the record counts as finished, and its key continues.
                 self.dispatcher.on_success(call.offset)
             else:
                 self._fetched.append((call, record))
@@ -248,14 +249,17 @@ class InFlightRecords:
         return [ack_id for ack_id, delivery in self._in_flight.items() if delivery.record.offset < offset]
 
     def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> bool:
-        """Redeliver a record after `after_ms`, or never with `reject`. Returns False if it is no longer in flight."""
+        """Redeliver a record after `after_ms`. With `reject`, or after `max_deliveries`, it becomes a dead letter.
+
+        Returns False if it is no longer in flight.
+        """
         delivery = self._in_flight.get(ack_id)
         if delivery is None:
             return False
         expires_ms = expires_at_ms(delivery.record.headers)
-        # The nack is logged, because another engine may make the next delivery. Pull closes its engine whenever the
-        # group is idle.
-        failure = Failure(reject, after_ms, is_logged=self.dispatcher.by_key, expires_ms=expires_ms)
+        # In key order, the nack is logged, because another engine may make the next delivery. Pull closes its engine
+        # whenever the group is idle.
+        failure = Failure(reject, after_ms, must_log=self.dispatcher.by_key, expires_ms=expires_ms)
         self.dispatcher.on_failure(delivery.record.offset, REJECTED if reject else NACKED, failure)
         self._end_delivery(delivery)
         return True
@@ -268,7 +272,7 @@ class InFlightRecords:
 
     def nack_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
         """Count a record that its client cannot receive as a failed delivery."""
-        failure = Failure(is_logged=True)
+        failure = Failure(must_log=True)
         self.dispatcher.on_failure(delivery.record.offset, FailureReason(message=reason), failure)
         self._end_delivery(delivery)
 

@@ -1,7 +1,7 @@
 """Actions that the engine requests and whose completion is reported back to it.
 
 All but HandlerCall are appends. They are made in the order in which the engine returns them, and each one is reported
-to `RetryEngine.written`.
+to `RetryEngine.on_write`.
 """
 
 from typing import NamedTuple
@@ -63,7 +63,7 @@ class SendToDeadLetters(NamedTuple):
 
 class CollectDeadLetters(NamedTuple):
     """Read the dead letters of a key from the offset `read_to` on, and write to the retry log that they are redriven,
-    too: a Redrive with `opened`. Then pass that to `RetryEngine.redriven`.
+    too: a Redrive with `opened`. Then pass that to `RetryEngine.on_redrive`.
     """
 
     key: bytes

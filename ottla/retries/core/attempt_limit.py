@@ -21,9 +21,11 @@ class AttemptLimit:
         self._retry = retry
         self._detects_outages = retry.outage_timeout_ms > 0
 
-    def note_success(self, record: PendingRecord, health: HandlerHealth) -> bool:
-        """Note the first success of another key, also for later owners. A record that has used up its attempts before
-        gets them again, because they may have failed in an outage. Returns whether it does.
+    def renew_attempts_if_proven(self, record: PendingRecord, health: HandlerHealth) -> bool:
+        """Set `proven` once another key has succeeded, which proves that the handler works.
+
+        If the record has had as many calls as it has attempts by then, they may all have failed in an outage. So it
+        gets its attempts again. Returns whether it does.
         """
         tries = record.tries
         if tries.proven or not is_proven(record, health):
@@ -46,7 +48,8 @@ class AttemptLimit:
         if record.tries.failed_ms < 0:
             record.successes_before = health.successes
         # A call that began before the first success is not one of the new attempts.
-        is_early = self.note_success(record, health) and record.successes_at_call <= record.successes_before
+        is_renewed = self.renew_attempts_if_proven(record, health)
+        is_early = is_renewed and record.successes_at_call <= record.successes_before
         record.tries = record.tries.after_failure(now_ms, failure.reason)
         if is_early:
             self.excuse(record)
@@ -67,7 +70,7 @@ class AttemptLimit:
             return True
         return tries.calls >= retry.attempts and 0 < retry.outage_timeout_ms <= now_ms - tries.failed_ms
 
-    def must_be_alone(self, tries: Attempts) -> bool:
+    def must_be_delivered_alone(self, tries: Attempts) -> bool:
         """Return whether a record's next call has to show if it is the one that ends its consumers."""
         return tries.how == ABANDONED and tries.calls + 1 >= self._retry.attempts
 

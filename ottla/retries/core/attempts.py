@@ -7,13 +7,13 @@ ABANDONED = "abandoned"
 RUNNING = "running"
 """The handler was called, and its result is not known."""
 ALONE = "alone"
-"""The same, and no other handler was running in the process."""
+"""The same, and no other call could begin in the process. Any that were still running had run for `HOLD_MAX_MS`."""
 OUTAGE = "outage"
 """The handler failed during an outage."""
 STORE_OUTAGE = "store-outage"
 """The call failed because the store for large values was unreachable."""
 
-CRASHES_TOGETHER = 2
+CRASHES_BEFORE_ALONE = 2
 """After this many crashes during its attempts, a record is tried alone, to find out whether it is the cause."""
 NOT_YET = -1
 
@@ -26,7 +26,7 @@ class Attempts(NamedTuple):
     due_ms: int = 0
     """When the next call is due."""
     how: str = ""
-    """The state after the last call: one of the constants above, or ""."""
+    """The state after the last call: one of the constants above. Any other value means an ordinary failure."""
     excused: int = 0
     """The calls that do not count, because of an outage or because another record may have crashed the process."""
     failed_ms: int = NOT_YET
@@ -34,7 +34,7 @@ class Attempts(NamedTuple):
     crashes: int = 0
     """How many of the last calls ended with their process."""
     proven: bool = False
-    """Whether another key has succeeded since the first failure."""
+    """Whether the handler is proven to work: another key has succeeded since the first failure."""
     reason: str = ""
     """The text of the last failure."""
 
@@ -65,7 +65,7 @@ class Attempts(NamedTuple):
     def for_next_owner(self) -> "Attempts":
         """Return the attempts as the next owner of the partition counts them.
 
-        If the last call ended with its process, it counts only if no other record can have been the cause.
+        If the last call ended with its process, it counts only if the record ran alone.
         """
         if self.how == RUNNING:
             return self._replace(how="", excused=self.excused + 1)

@@ -12,21 +12,28 @@ The life of one record (`key_queue.py` defines the states):
 3. After `on_failure`, it waits until its next attempt is due. A short wait happens in memory. For a long one, or after
    several attempts, the record and all later ones of its key are copied to the retry log (`StoreForRetry`). When
    `on_write` confirms the copy, the group can commit beyond the record, so other keys are not held up.
-4. Each attempt at a record in the retry log is written there before the handler is called (`StoreAttempt`). If the
-   process crashes, the next owner of the partition finds an attempt without a result. Any record that was running may
-   be the cause, so the attempt does not count yet. After two such crashes the record runs alone, and then it counts.
-5. A success resolves the record in the retry log (`ResolveRetry`). If it has no attempts left instead, it is copied to
-   the dead-letter topic (`SendToDeadLetters`), and resolved after that write. Then the next record of its key may run.
+4. Each attempt at a record in the retry log is written there before the handler is called (`StoreAttempt`). A success
+   resolves the record in the retry log (`ResolveRetry`), and then the next record of its key may run.
+5. A record is given up when it has used its attempts, and another key has succeeded since its first failure. Without
+   such a success, the failures may be an outage, and the record is retried until `outage_timeout` (`AttemptLimit`).
+   It is copied to the dead-letter topic (`SendToDeadLetters`). After that write, it is resolved and its key continues,
+   unless `AfterExhaustion` says that the key is blocked, or that its later records become dead letters, too.
 
-A crash during a first attempt leaves no trace in the retry log. So if several owners in a row have made no progress,
-the next one handles records one at a time, and logs each attempt as in step 4. A node does not run the handlers, so it
-counts no crashes. It reports a client that disconnects with records in flight to `on_abandon`.
+If an app's process crashes, the next owner of the partition finds a logged attempt without a result. Any running record
+may be the cause, so that attempt does not count. After two such crashes the record runs alone, and then each crash
+counts. A crash reports no failure, so such a record is given up when it is due again, instead of being called.
+
+First attempts are not logged, so a crash during one leaves no suspect. If several owners in a row have neither a
+suspect nor a new committed offset, the next one handles SERIAL_RECORDS records one at a time, and logs each attempt.
+
+A node does not run the handlers, so it counts no crashes. It reports a client that disconnects with records in flight
+to `on_abandon`. That, too, can make a record go alone, but only in its client's stream (`HandlerCall.alone`).
 
 These must never happen:
 
 - A record runs before an earlier one of its key is finished, except together with it in one batch.
 - The group commits beyond a record that is neither finished nor in the retry log.
-- A record reaches the retry log while an earlier one of its key is only in memory. The next owner would skip that one.
+- A record is copied from the source while an earlier one of its key is only in memory. The next owner would skip that.
 """
 
 from collections import deque
@@ -42,7 +49,7 @@ from ottla.retries.core.actions import (
     StoreForRetry,
 )
 from ottla.retries.core.attempt_limit import AttemptLimit, is_proven
-from ottla.retries.core.attempts import CRASHES_TOGETHER, Attempts
+from ottla.retries.core.attempts import CRASHES_BEFORE_ALONE, Attempts
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.held_records import HeldRecords
@@ -61,6 +68,8 @@ from ottla.retries.core.source_progress import SourceProgress
 
 SERIAL_RECORDS = 2000
 """How many records are handled one by one after crashes whose cause is unknown."""
+CLAIMS_BEFORE_SERIAL = 2
+"""That begins after this many claims of the partition at the same committed offset, without an orderly end."""
 
 
 class RetryEngine:
@@ -94,7 +103,7 @@ class RetryEngine:
         self._writes = PendingWrites()
         self._attempt_logged: deque[PendingRecord] = deque()
         has_unexplained_crashes = (
-            retry_state.claims_without_progress >= CRASHES_TOGETHER and not retry_state.has_suspects
+            retry_state.claims_without_progress >= CLAIMS_BEFORE_SERIAL and not retry_state.has_suspects
         )
         serial_records = (
             min(self._limits.window, SERIAL_RECORDS) if self._counts_crashes and has_unexplained_crashes else 0
@@ -153,7 +162,8 @@ class RetryEngine:
             if self._held and self._held.hold(record):
                 continue
             if record.tries.crashes:
-                self._attempt_limit.note_success(record, self._health)
+                # A crash reports no failure, so the limit is checked here.
+                self._attempt_limit.renew_attempts_if_proven(record, self._health)
                 if self._attempt_limit.is_given_up(record, self._health, now_ms):
                     self._scheduler.allow_other_calls(record)
                     self._moves.give_up(record)
@@ -164,7 +174,7 @@ class RetryEngine:
                 return self._call(record)
             due_ms = now_ms + self._retry.backoff.after(record.tries.calls + 1)
             self._writes.begin_attempt(
-                record, record.tries.before_call(now_ms, due_ms, alone=record.alone, crashes=crashes)
+                record, record.tries.before_call(now_ms, due_ms, alone=record.blocks_other_calls, crashes=crashes)
             )
         return None
 
@@ -174,7 +184,7 @@ class RetryEngine:
             return 0
         if self._scheduler.is_serial:
             # No other record of the partition is running, so one crash is enough to make this one run alone.
-            return max(record.tries.crashes + 1, CRASHES_TOGETHER)
+            return max(record.tries.crashes + 1, CRASHES_BEFORE_ALONE)
         return record.tries.crashes + 1
 
     def _call(self, record: PendingRecord) -> HandlerCall:
@@ -183,7 +193,7 @@ class RetryEngine:
         if self._limits.together:
             self._scheduler.allow_next_in_batch(record.queue)
         tries = record.tries
-        alone = self._attempt_limit.must_be_alone(tries)
+        alone = self._attempt_limit.must_be_delivered_alone(tries)
         # This is what HandlerCall(...) does, in a third of the time.
         return tuple.__new__(HandlerCall, (record.offset, tries.calls + 1, record.place, alone))
 
@@ -193,7 +203,7 @@ class RetryEngine:
 
     @property
     def has_actions(self) -> bool:
-        """Whether `take` would return actions."""
+        """Whether `take_actions` would return actions."""
         return bool(self._writes.actions)
 
     def advance_to(self, now_ms: int) -> None:
@@ -210,14 +220,15 @@ class RetryEngine:
         """How many more records the engine accepts."""
         if self._is_full:
             return 0
-        return self._limits.window - self._progress.unfinished
+        return self._limits.window - self._progress.needed
 
     @property
     def _is_full(self) -> bool:
-        return self.waiting >= WAITING_MAX or self._progress.unfinished >= self._limits.window
+        return self.waiting >= WAITING_MAX or self._progress.needed >= self._limits.window
 
     def position(self) -> tuple[int, str]:
-        """Return the offset to commit, which is the first unfinished one, and the commit's metadata.
+        """Return the offset to commit, which is the first that is neither finished nor in the retry log, and the
+        commit's metadata.
 
         The metadata lists the finished records beyond that offset, and summarizes those that wait for a retry.
         """
@@ -233,7 +244,7 @@ class RetryEngine:
     @property
     def waiting_for_retry(self) -> int:
         """The number of records in the retry log. Other threads may read it."""
-        return max(0, self.waiting - self._progress.unfinished)
+        return max(0, self.waiting - self._progress.needed)
 
     # Events.
 
@@ -264,7 +275,7 @@ class RetryEngine:
             if not self._progress.fetch(offset):
                 continue
             if self._retry_state.has_left_source(offset, key):
-                self._progress.finish(offset)
+                self._progress.release(offset)
                 continue
             record = self._records.add(offset, key)
             if due_ms:
@@ -272,8 +283,8 @@ class RetryEngine:
             tried = self._retry_state.tried.get(offset)
             if tried is not None:
                 record.tries = tried.for_next_owner()
-                if record.tries.calls >= self._retry.in_memory and not record.queue.in_retry_log:
-                    record.queue.in_retry_log = True
+                if record.tries.calls >= self._retry.in_memory and not record.queue.uses_retry_log:
+                    record.queue.uses_retry_log = True
                     self._moves.store_and_schedule(record.queue)
                     continue
             self._moves.on_fetch(record)
@@ -295,7 +306,7 @@ class RetryEngine:
             self._on_queued_success(self._records[offset])
             return
         self._calls.end_call()
-        self._progress.finish(offset)
+        self._progress.release(offset)
         self._health.on_success(call[1])
         if offset in self._chosen_health:
             self._chosen_health.pop(offset).on_success(call[1])
@@ -312,7 +323,7 @@ class RetryEngine:
                 self.on_success(offset)
             return
         self._calls.end_call(len(keys))
-        self._progress.finish(offsets.start, len(keys))
+        self._progress.release(offsets.start, len(keys))
         self._health.on_success(began_ms)
 
     def _on_queued_success(self, record: PendingRecord) -> None:
@@ -363,7 +374,7 @@ class RetryEngine:
         if failure.expires_ms is not None and record.dead_letter == FROM_SOURCE:
             pause_ms = min(pause_ms, max(0, failure.expires_ms - now_ms))
         record.tries = record.tries._replace(due_ms=now_ms + pause_ms)
-        if failure.is_logged or record.stage is IN_RETRY_LOG or record.logged_tries is not None:
+        if failure.must_log or record.stage is IN_RETRY_LOG or record.logged_tries is not None:
             self._writes.note_attempts(record)
         self._wait_until_due(record)
         return False
@@ -400,12 +411,12 @@ class RetryEngine:
         it has attempts, it is delivered alone. If that consumer ends, too, the record is given up.
         """
         record = self._end_unsuccessful(offset)
-        was_suspected = self._attempt_limit.must_be_alone(record.tries)
+        was_suspected = self._attempt_limit.must_be_delivered_alone(record.tries)
         tries = record.tries = record.tries.after_abandon(alone=alone)
         if alone and (was_suspected or tries.counted >= self._retry.attempts):
             self._moves.give_up(record)
             return True
-        if self._attempt_limit.must_be_alone(tries):
+        if self._attempt_limit.must_be_delivered_alone(tries):
             # Other records go first, since this one may end the next consumer, too.
             record.tries = tries._replace(due_ms=now_ms + self._retry.backoff.after(tries.calls))
         self._writes.note_attempts(record)
@@ -418,14 +429,14 @@ class RetryEngine:
         if tries.failed_ms >= 0 and (
             tries.calls >= self._retry.in_memory or tries.due_ms - tries.failed_ms > self._retry.in_memory_ms
         ):
-            record.queue.in_retry_log = True
+            record.queue.uses_retry_log = True
         self._moves.store_and_schedule(record.queue)
 
     def on_write(self, action: RetryAction, at: int) -> None:
         """Record that an action was completed.
 
         Args:
-            at: The offset of the record in its topic.
+            at: The offset of the appended entry, in the retry log or the dead-letter topic.
         """
         if isinstance(action, CollectDeadLetters):
             return
@@ -522,7 +533,7 @@ class RetryEngine:
 
     @property
     def waiting(self) -> int:
-        """The number of unfinished records, in memory and in the retry log."""
+        """The number of unfinished records in any state, in memory and in the retry log."""
         return len(self._records) + len(self._first_attempts)
 
     @property

@@ -28,13 +28,14 @@ class RecordState(Enum):
         WAITING -> STARTING -> RUNNING [-> UNACKNOWLEDGED] -> WAITING
 
     When a call ends, the record is WAITING, and the engine at once decides what follows. After a success, it removes
-    the record, through RESOLVING if the retry log knows it. To make a dead letter, it takes this path:
+    the record, through RESOLVING if it has a copy in the retry log or its call was logged. A dead letter takes this
+    path, on which most skip GIVEN_UP:
 
         WAITING [-> GIVEN_UP] -> RESOLVING -> removed, or with `AfterExhaustion.BLOCK` WAITING again
     """
 
     WAITING = 0
-    """For `tries.due_ms`, for a free slot, or for the earlier records of its key."""
+    """For `tries.due_ms`, for a free slot, or for the earlier records of its key. A blocked one waits for a user."""
     STARTING = 1
     """It has a slot. If the attempt must survive a crash, the call waits here until the retry log has the attempt."""
     RUNNING = 2
@@ -85,7 +86,7 @@ class PendingRecord(msgspec.Struct, eq=False):
     """`HandlerHealth.successes` at its first failure, if that was in this process."""
     successes_at_call: int = 0
     """`HandlerHealth.successes` when it last became RUNNING."""
-    alone: bool = False
+    blocks_other_calls: bool = False
     """From when the scheduler chooses it until its slot is free: no other call may begin in this process, because this
     record may have crashed earlier ones.
     """
@@ -101,7 +102,7 @@ class PendingRecord(msgspec.Struct, eq=False):
 
     @property
     def is_busy(self) -> bool:
-        """Whether a call or a write for the record is in progress, so that nothing else may be done with it."""
+        """Whether its call, its copy or its resolution is in progress, so that nothing else may be done with it."""
         return (self.state is not WAITING and self.state is not GIVEN_UP) or self.stage is COPYING
 
 
@@ -112,8 +113,8 @@ class KeyQueue(msgspec.Struct, eq=False):
     """The key, or the offset of a record without one."""
     records: list[PendingRecord] = []
     """Most keys have one record. For these, a list takes a fraction of the time and memory of a deque."""
-    in_retry_log: bool = False
-    """Whether new records go to the retry log, too."""
+    uses_retry_log: bool = False
+    """Whether the key's records belong in the retry log, including new ones. It is set before they are copied."""
     after_dead_letter: AfterDeadLetter | None = None
     read_to: int = NOT_YET
     """The offset up to which the redriven dead letters were read."""
@@ -133,7 +134,7 @@ class KeyQueue(msgspec.Struct, eq=False):
         return False
 
     def insert(self, record: PendingRecord) -> None:
-        """Insert a record by its offset, but after records that run or are being written."""
+        """Insert a record by its offset, but after records that run or are RESOLVING."""
         records = self.records
         index = 0
         while index < len(records) and (

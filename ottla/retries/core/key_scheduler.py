@@ -5,7 +5,7 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import NamedTuple
 
-from ottla.retries.core.attempts import CRASHES_TOGETHER
+from ottla.retries.core.attempts import CRASHES_BEFORE_ALONE
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.key_queue import (
     GIVEN_UP,
@@ -77,7 +77,7 @@ class KeyScheduler:
 
     def allow_next_in_batch(self, queue: KeyQueue) -> None:
         """Allow the next record of a key into the same call as the one that was just returned."""
-        if len(queue.records) > 1 and not queue.in_retry_log:
+        if len(queue.records) > 1 and not queue.uses_retry_log:
             self._ready.appendleft(queue)
 
     def next_record(self, now_ms: int) -> PendingRecord | None:
@@ -92,7 +92,7 @@ class KeyScheduler:
             record = self._next_of_key(queue)
             if record is None or record.tries.due_ms > now_ms:
                 continue
-            return self._next_alone(queue, now_ms) if record.tries.crashes >= CRASHES_TOGETHER else record
+            return self._next_alone(queue, now_ms) if record.tries.crashes >= CRASHES_BEFORE_ALONE else record
         return None
 
     def _next_alone(self, queue: KeyQueue, now_ms: int) -> PendingRecord | None:
@@ -106,7 +106,7 @@ class KeyScheduler:
         if not self._calls.block_other_calls(now_ms):
             self._suspect = queue
             return None
-        self._suspect, record.alone = None, True
+        self._suspect, record.blocks_other_calls = None, True
         return record
 
     def advance_to(self, now_ms: int) -> None:
@@ -152,13 +152,13 @@ class KeyScheduler:
         if record.stage is IN_RETRY_LOG:
             self._running_retries -= 1
         self._calls.end_call()
-        if record.alone:
+        if record.blocks_other_calls:
             self.allow_other_calls(record)
 
     def allow_other_calls(self, record: PendingRecord) -> None:
         """Let other calls begin again if the record was to be alone."""
-        if record.alone:
-            record.alone = False
+        if record.blocks_other_calls:
+            record.blocks_other_calls = False
             self._calls.allow_other_calls()
 
     @property
@@ -186,7 +186,7 @@ class KeyScheduler:
         return self._due[0][0] if self._due else NEVER_MS
 
     def _push(self, queue: KeyQueue) -> None:
-        (self._ready_retries if queue.in_retry_log else self._ready).append(queue)
+        (self._ready_retries if queue.uses_retry_log else self._ready).append(queue)
 
     @property
     def _slots(self) -> int:

@@ -128,7 +128,7 @@ class Retry:
     """Configures how often a record is tried, how long to wait between attempts, and what happens after the last.
 
     Args:
-        attempts: The total number of calls of the handler.
+        attempts: The total number of calls of the handler. Calls during an outage do not count.
         backoff: The delays between attempts, by default `Exponential()`. A duration such as "5s" is a fixed delay.
         after_exhaustion: What happens to a key after one of its records became a dead letter. With "skip" it continues,
             with "follow" its later records become dead letters, too, and with "block" it waits for a redrive or
@@ -181,7 +181,7 @@ class Failure(NamedTuple):
     """The record is given up at once."""
     after_ms: int | None = None
     """The delay that the handler asked for."""
-    is_logged: bool = False
+    must_log: bool = False
     """The attempt is logged, so that it also counts after the partition has moved to another member."""
     undecodable: bool = False
     """More attempts are useless, unless this is an outage: a deployment may be unable to decode any record."""

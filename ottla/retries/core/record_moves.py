@@ -48,7 +48,7 @@ class RecordMoves:
         """Add the records that wait in the retry log, and schedule them."""
         for waiting in self._retry_state.waiting():
             record = self._records.add(waiting.offset, waiting.key)
-            record.queue.in_retry_log = True
+            record.queue.uses_retry_log = True
             record.stage, record.place, record.dead_letter = IN_RETRY_LOG, waiting.place, waiting.dead_letter
             record.tries, record.unwanted = waiting.tries.for_next_owner(), waiting.unwanted
         for key, read_to in self._retry_state.closed.items():
@@ -69,7 +69,7 @@ class RecordMoves:
         queue = record.queue
         if queue.after_dead_letter is not None and queue.after_dead_letter is AfterDeadLetter.CLOSED:
             self.schedule(queue)
-        elif queue.in_retry_log and not queue.has_earlier_record_in_memory:
+        elif queue.uses_retry_log and not queue.has_earlier_record_in_memory:
             self._writes.store_for_retry(record)
         elif len(queue.records) == 1:
             self._scheduler.schedule(queue)
@@ -80,7 +80,7 @@ class RecordMoves:
         Then schedule the key. While one of them is busy, none moves, because a later record must not reach the retry
         log before an earlier one: see `RetryLogState.has_left_source`.
         """
-        in_memory = [record for record in queue.records if record.stage is IN_MEMORY] if queue.in_retry_log else []
+        in_memory = [record for record in queue.records if record.stage is IN_MEMORY] if queue.uses_retry_log else []
         if not any(record.is_busy for record in in_memory):
             for record in in_memory:
                 self._writes.store_for_retry(record)
@@ -90,7 +90,7 @@ class RecordMoves:
         """Move the records of all keys to the retry log."""
         for queue in self._records.queues():
             if queue.records and queue.after_dead_letter is None:
-                queue.in_retry_log = True
+                queue.uses_retry_log = True
                 self.store_and_schedule(queue)
 
     def schedule(self, queue: KeyQueue) -> None:
@@ -109,7 +109,7 @@ class RecordMoves:
     def on_stored(self, record: PendingRecord, place: RecordLocation) -> None:
         """Record that the retry log has a copy of the record, so that it is not read from the source again."""
         record.stage, record.place = IN_RETRY_LOG, place
-        self._progress.finish(record.offset)
+        self._progress.release(record.offset)
         if record.pending_redrive is not None:
             redriven, record.pending_redrive = record.pending_redrive, None
             _reset_for_redrive(record, redriven)
@@ -123,13 +123,13 @@ class RecordMoves:
         queue = record.queue
         self._records.remove(record)
         if record.stage is IN_MEMORY:
-            self._progress.finish(record.offset)
+            self._progress.release(record.offset)
         if record.pending_redrive is not None:
             self._add_redriven(record.pending_redrive, queue.key)
         if not queue.records:
-            queue.in_retry_log = False
+            queue.uses_retry_log = False
             self._records.drop_if_unused(queue)
-        elif queue.in_retry_log and record.stage is IN_MEMORY:
+        elif queue.uses_retry_log and record.stage is IN_MEMORY:
             self.store_and_schedule(queue)
         else:
             self.schedule(queue)
@@ -146,7 +146,7 @@ class RecordMoves:
         overtakes = any(other.stage is IN_MEMORY and other.state is not RESOLVING for other in earlier)
         if record.stage is IN_MEMORY and (overtakes or self._after is AfterExhaustion.BLOCK):
             record.state = GIVEN_UP
-            record.queue.in_retry_log = True
+            record.queue.uses_retry_log = True
             self.store_and_schedule(record.queue)
         else:
             self._writes.send_to_dead_letters(record, follows=False)
@@ -217,9 +217,9 @@ class RecordMoves:
             return
         elif record.stage is IN_MEMORY:
             record.stage = IN_RETRY_LOG
-            self._progress.finish(record.offset)
+            self._progress.release(record.offset)
         _reset_for_redrive(record, redriven)
-        record.queue.in_retry_log = True
+        record.queue.uses_retry_log = True
 
 
 def _reset_for_redrive(record: PendingRecord, redriven: RedrivenRecord) -> None:

@@ -62,7 +62,8 @@ class Resolution(StrEnum):
 class RetryLogRecord(NamedTuple):
     """The content of a retry log record. The names of the fields are those of its headers.
 
-    `attempts`, `due_ms`, `how` and the fields from `excused` to `reason` are those of `Attempts`. The fields in
+    `attempts`, `due_ms`, `how` and the fields from `excused` to `reason` are those of `Attempts`. `how` can also
+    be a `Resolution`, or the name of the member that has written the record. The fields in
     `OPTIONAL` are only written if they differ from their defaults.
     """
 

@@ -1,4 +1,7 @@
-"""How far the records of the source are fetched and finished."""
+"""How far the group may commit in the source.
+
+Here, a record counts as finished once it is released: it was handled, or the retry log has its copy.
+"""
 
 from collections.abc import Sequence
 
@@ -21,7 +24,7 @@ class SourceProgress:
         self._gap_ends: dict[int, int] = {}
         """The end of each gap that follows an unfinished record, by its start. A gap is finished together with that
         record. As a range of its own, a marker after every record would fill the commit's metadata."""
-        self.unfinished = 0
+        self.needed = 0
         """The number of fetched records that the group would have to read again after a crash."""
 
     def fetch(self, offset: int) -> bool:
@@ -31,7 +34,7 @@ class SourceProgress:
         self._next = self._after_record = offset + 1
         if offset < self._known_to and offset in self._finished:
             return False
-        self.unfinished += 1
+        self.needed += 1
         return True
 
     def fetch_consecutive(self, offsets: Sequence[int]) -> bool:
@@ -39,7 +42,7 @@ class SourceProgress:
         if offsets[0] != self._next or offsets[0] < self._known_to or offsets[-1] - offsets[0] >= len(offsets):
             return False
         self._next = self._after_record = offsets[-1] + 1
-        self.unfinished += len(offsets)
+        self.needed += len(offsets)
         return True
 
     def skip_to(self, offset: int) -> None:
@@ -59,9 +62,9 @@ class SourceProgress:
         else:
             self._finished.add(start, end)
 
-    def finish(self, offset: int, count: int = 1) -> None:
+    def release(self, offset: int, count: int = 1) -> None:
         """Record that the group need not read fetched records again, from `offset` on."""
-        self.unfinished -= count
+        self.needed -= count
         end = offset + count
         self._finished.add(offset, end)
         if end in self._gap_ends:

@@ -285,7 +285,7 @@ def test_cleaning_the_retry_log_keeps_the_attempts_of_a_record_in_memory() -> No
     engine = RetryEngine(Retry(attempts=3), RetryLogState(), 0, "")
     engine.on_fetch([(0, b"failed", 0), (1, b"running", 0)])
     begun(engine, 0)
-    engine.on_failure(0, Failure(after_ms=0, is_logged=True), 0)
+    engine.on_failure(0, Failure(after_ms=0, must_log=True), 0)
     assert [(mark.offset, mark.attempts) for mark in engine.attempt_marks()] == [(0, 1)]
 
 
@@ -293,7 +293,7 @@ def test_a_record_may_succeed_before_its_failed_attempt_is_written() -> None:
     engine = RetryEngine(Retry(attempts=3), RetryLogState(), 0, "")
     engine.on_fetch([(0, b"key", 0)])
     begun(engine, 0)
-    engine.on_failure(0, Failure(after_ms=0, is_logged=True), 0)
+    engine.on_failure(0, Failure(after_ms=0, must_log=True), 0)
     (action,) = engine.take_actions()
     begun(engine, 0)
     engine.on_success(0)

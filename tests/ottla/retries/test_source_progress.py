@@ -32,7 +32,7 @@ def test_each_record_is_handled_once_across_gaps_restarts_and_compaction(seed: i
         elif choice < 0.25 and running:
             offset = running.pop(rng.randrange(len(running)))
             unfinished.remove(offset)
-            progress.finish(offset)
+            progress.release(offset)
         elif position < end:
             if position in records and (progress.fetch_consecutive([position]) or progress.fetch(position)):
                 running.append(position)
