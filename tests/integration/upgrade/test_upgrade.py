@@ -235,7 +235,8 @@ def test_an_earlier_release_reads_the_settings_that_it_would_have_refused(old: P
     assert asyncio.run(_size_limit(cluster.bootstrap, "created")) == "20971520"
 
 
-def test_a_new_node_serves_its_calls_with_a_leader_of_the_previous_release(old: Program, nodes: MixedNodes) -> None:
+def test_a_new_node_serves_its_calls_with_a_leader_of_0_3_0(nodes: MixedNodes, tmp_path: Path) -> None:
+    old = install_release("0.3.0", tmp_path)
     for node_id, program in ((1, CURRENT), (2, old), (3, old)):
         nodes.start(node_id, program)
     nodes.wait_until_healthy()
