@@ -14,6 +14,7 @@ from ottla.chaos.clients.simulated_kafka.consumer import SimKafkaConsumer
 from ottla.chaos.scenario import (
     AppWorkload,
     ChaosScenario,
+    CounterWorkload,
     FaultRule,
     Guarantees,
     ShareWorkload,
@@ -30,6 +31,7 @@ from ottla.cluster.groups.classic.group import ClassicGroup
 from ottla.cluster.groups.consumer import reconciliation
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.groups.pending_offsets import PendingOffsets
+from ottla.cluster.messaging.conditional.key_scan import KeyScan
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.log_results import LogRead
@@ -318,6 +320,11 @@ def damage_is_never_repaired(patch: pytest.MonkeyPatch) -> None:
 @found_by(replace(QUIET, storage=StorageWorkload(("trimmed",))), "wrong-read")
 def a_lookup_by_time_finds_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PartitionLog, "offset_for_timestamp", AsyncMock(return_value=None))
+
+
+@found_by(replace(QUIET, counters=CounterWorkload()), "lost-update")
+def a_condition_ignores_the_keys(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(KeyScan, "_find_conflict", lambda *_: None)
 
 
 @found_by(BACKUP, "wrong-restore")
