@@ -10,7 +10,7 @@ from ottla.records.compression import MAGIC_BYTES, Compression, unpacks_to_more
 from ottla.records.record import UNREADABLE, keyed_records, may_have_key, unpacked
 
 SCAN_RECORDS_MAX, SCAN_BYTES_MAX = 20_000, 16 << 20
-"""A request costs its leader about 0.1 s at most. The bytes are counted after decompression."""
+"""These limit what one request can cost its leader. The bytes are counted after decompression."""
 STEP_RECORDS_MAX, STEP_BYTES_MAX = 2000, 128 << 10
 """More than this is decoded in a thread."""
 
