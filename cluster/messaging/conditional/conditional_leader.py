@@ -127,12 +127,12 @@ class ConditionalLeader:
     async def handle_rpc(self, sent: ConditionalBatches) -> CommittedBatches:
         """Decide the requests in turn, and then wait for the replicas once, so that they share a sync."""
         received_ns = perf_counter_ns()
-        async with self._publish.next_round():
+        async with self._publish.next_round() as appends:
             work = self._decide_in_turn(sent)
             decisions = await (work if self._quotas.is_empty else self._quotas.timed(sent.caller, work))
             commits = [decision.commit for decision in decisions]
+            appends += (commit for commit in commits if commit.appended_ns)
             await self._produce.wait_for_replicas(commits, sent.timeout_ms / 1000, self._produce.traffic)
-        appends = [commit for commit in commits if commit.appended_ns]
         self._produce.slow_requests.note_answered(
             "PublishConditional", sent.caller, appends, received_ns, perf_counter_ns()
         )

@@ -110,17 +110,18 @@ class PublishLeader:
         return await self._commit_in_turn(sent, received_ns)
 
     @asynccontextmanager
-    async def next_round(self) -> AsyncIterator[None]:
-        """Wait for the next round. The block appends to a partition itself, and waits for the commit."""
+    async def next_round(self) -> AsyncIterator[list[Produced]]:
+        """Wait for the next round. The block appends to a partition, adds the results to the list, and awaits them."""
         loop = asyncio.get_running_loop()
         begun = self._round_begun = self._round_begun or asyncio.Event()
         if self._round_end is None:
             self._round_end = loop.call_soon(self._begin_round)
         await begun.wait()
         self._limit_round()
-        round_number, began_s = self._round, loop.time()
-        yield
-        self._commit_s = loop.time() - began_s
+        round_number, began_s, appends = self._round, loop.time(), list[Produced]()
+        yield appends
+        if any(append.error is None for append in appends):
+            self._commit_s = loop.time() - began_s
         self._end_round(round_number)
 
     def _limit_round(self) -> None:

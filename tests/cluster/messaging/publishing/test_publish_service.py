@@ -209,6 +209,29 @@ async def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at
     assert (refusal.code, refusal.retriable) == (ErrorCode.REQUEST_TIMED_OUT, True)
 
 
+async def test_a_conditional_publish_that_times_out_does_not_lengthen_later_rounds() -> None:
+    loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
+    lead(stuck, 1)
+    produce = ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock())
+    leader = PublishLeader(produce, Mock())
+    healthy.on_append.add(partial(flush_later, healthy))
+    await leader.handle_rpc(sent("first"))
+
+    async def publish_to_stuck_partition() -> None:
+        async with leader.next_round() as appends:
+            append = await produce.prepare_append(ANYBODY, PartitionBatches("t", 1, batch(b"never")))
+            appends.append(append())
+            await produce.wait_for_replicas(appends, 10 * COMMIT_S)
+
+    await publish_to_stuck_partition()
+    never = asyncio.create_task(publish_to_stuck_partition())
+    await asyncio.sleep(COMMIT_S / 10)
+    began_s = loop.time()
+    assert await leader.handle_rpc(sent("second")) == CommittedBatches([1])
+    assert loop.time() - began_s < 3 * COMMIT_S
+    await never
+
+
 async def test_a_bug_in_a_round_fails_its_requests_but_not_later_ones() -> None:
     partition = leading()
     find = Mock(side_effect=[KeyError("bug"), *[partition] * 10])
