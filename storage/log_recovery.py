@@ -394,20 +394,20 @@ def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> 
     `tail` is the damage after the segment's end.
     """
     end, size, saved = segment.end_offset, segment.file.size, run.saved
-    label = f"{segment.path} ends at offset {end}"
+    problem = f"{segment.path} ends at offset {end}"
     if tail is not None:
-        label = f"{segment.path} is damaged at byte {tail.position} (offset {end}): {tail.reason}"
+        problem = f"{segment.path} is damaged at byte {tail.position} (offset {end}): {tail.reason}"
         if tail.reason == UNREADABLE:
             # The bytes may be intact, and cannot be set aside.
-            raise LogDamagedError(label)
+            raise LogDamagedError(problem)
     if end < run.recovery_point:
-        run.report(f"{label}; everything before offset {run.recovery_point} had been synced")
+        run.report(f"{problem}; everything before offset {run.recovery_point} had been synced")
     elif saved is not None and saved.sequence > run.sequence:
-        run.report(f"{label}; a later segment had been synced, and was removed by another program")
+        run.report(f"{problem}; a later segment had been synced, and was removed by another program")
     elif tail is None:
         return
     elif valid_batch_from(segment.file, tail.position, size, first_offset=segment.base_offset, next_offset=end) is None:
-        run.notes.append(f"{label}; {size - segment.size} bytes of a torn write were truncated")
+        run.notes.append(f"{problem}; {size - segment.size} bytes of a torn write were truncated")
         damage = [damaged for damaged in segment.damage if damaged.offsets]
         if damage and tail.position - damage[-1].stop <= MISDIRECTED_BYTES_MAX:
             # The end of a misdirected write looks the same. The file keeps it, so that each check finds it again.
@@ -417,12 +417,12 @@ def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> 
             segment.damage = damage
         return
     elif run.is_unsynced_hole(segment, tail):
-        run.notes.append(f"{label}; this was never written, and {size - segment.size} unsynced bytes were set aside")
+        run.notes.append(f"{problem}; this was never written, and {size - segment.size} unsynced bytes were set aside")
         run.files.lost_end.record_unsynced(end, run.sequence, segment.file, segment.size)
         run.dropped = True
         return
     else:
-        run.report(f"{label}; a valid batch follows, so it is not a torn tail")
+        run.report(f"{problem}; a valid batch follows, so it is not a torn tail")
     run.sequence = max(run.sequence, 0 if saved is None else saved.sequence)
     run.files.lost_end.record(max(run.recovery_point, end + 1), run.sequence, segment.file, segment.size)
     run.recovery_point, run.dropped = min(run.recovery_point, end), True

@@ -115,11 +115,11 @@ class Partition:
         role = self.role
         if isinstance(role, LeaderState):
             return role
-        label = f"node {role.leader_id} does" if role.leader_id >= 0 else "no node does at the moment"
+        reason = f"node {role.leader_id} does" if role.leader_id >= 0 else "no node does at the moment"
         if isinstance(role, ElectedState):
-            label = "it first compares its log with the uploaded records, see `ottla backup status`"
+            reason = "it first compares its log with the uploaded records, see `ottla backup status`"
         raise NotLeaderOrFollowerError(
-            f"node {self._node_id} does not lead {self.name}: {label} (leader epoch {role.leader_epoch})",
+            f"node {self._node_id} does not lead {self.name}: {reason} (leader epoch {role.leader_epoch})",
             role.leader_id,
             role.leader_epoch,
         )

@@ -14,7 +14,7 @@ So its checks always hold for the records that it returns.
 Errors belong to single partitions, so they are returned in the results. These must never happen:
 
 - A client gets records at or above the high watermark. Unless it reads uncommitted, the limit is the last stable
-offset.
+  offset.
 - A replaced leader says that an offset is beyond the end of the log. The client would reset a valid position, so the
   node first confirms that it still leads (`is_beyond_end`).
 - A batch that exceeds the limits blocks its reader forever. The first batch of a response may have any size.
