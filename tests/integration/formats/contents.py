@@ -17,7 +17,7 @@ SESSION_MS = "50000"
 
 SETTINGS = {"log.retention.ms": "-1", "offsets.retention.minutes": str(2**31 - 1)}
 """Nodes need these settings, because the day of the recording will be long ago."""
-METADATA_LEVELS = {"0.1.0": 2, "0.2.0": 4, "0.3.0": 5}
+METADATA_LEVELS = {"0.1.0": 2, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6}
 
 # Since 0.2.0.
 BACKUP, VALUES = "backup", "values"
@@ -32,3 +32,7 @@ JOBS = (b"accepted 1", b"released", b"rejected", b"accepted 2")
 RETAINED = 30
 """The offset of the group `archive`, which was committed with its own retention time."""
 LARGE_VALUE = b"scan" * 300_000
+
+# Since 0.4.0.
+MAX_MESSAGE_BYTES = str(100 << 20)
+"""The setting of the topic `scans`. It is above the size that nodes accept, and is stored as it was given."""

@@ -42,8 +42,9 @@ async def _topics(cluster: LocalCluster) -> None:
     async with ottla.Admin(cluster.bootstrap) as admin:
         await admin.create_topic("orders", partitions=2)
         await admin.create_topic("prices", partitions=1, configs={"cleanup.policy": "compact"})
-        for topic in ("reminders", "jobs", "scans"):
+        for topic in ("reminders", "jobs"):
             await admin.create_topic(topic, partitions=1)
+        await admin.create_topic("scans", partitions=1, configs={"max.message.bytes": contents.MAX_MESSAGE_BYTES})
         # Only a closed segment has index files, and only a closed segment leaves the disks.
         small = {"segment.bytes": "200"}
         tiered = {**small, "remote.storage.enable": "true", "local.retention.ms": "1000"}

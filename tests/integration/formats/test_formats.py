@@ -15,6 +15,7 @@ import pytest
 import ottla
 from ottla.client.records import TopicPartition
 from ottla.kraft.metadata.records import (
+    GIVEN_SIZES_LEVEL,
     LATEST_METADATA_LEVEL,
     MIN_METADATA_LEVEL,
     OBJECT_STORAGE_LEVEL,
@@ -185,3 +186,10 @@ async def test_a_large_value_and_an_offset_with_its_own_retention_are_there(reco
     async with ottla.Consumer(config) as consumer:
         assert len(await _values(consumer, "scans", contents.LARGE_VALUE)) == 1
     assert await _offset(recorded, "archive") == contents.RETAINED
+
+
+@since(GIVEN_SIZES_LEVEL)
+async def test_a_size_limit_above_the_maximum_is_described_as_it_was_set(recorded: LocalCluster) -> None:
+    async with ottla.Admin(recorded.bootstrap) as admin:
+        configs = await admin.configs(admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name="scans"))
+    assert {config.name: config.value for config in configs}["max.message.bytes"] == contents.MAX_MESSAGE_BYTES
