@@ -17,6 +17,11 @@ RECORD_BYTES, HEADER_BYTES = 300, 150
 class CacheBudget(Protocol):
     """Limits the memory of many caches together, by calling their `clear`."""
 
+    @property
+    def partition_share(self) -> int:
+        """The bytes that each partition may take if all of them need memory at the same time."""
+        ...
+
     def cache_changed(self, cache: "RecordLookup", /) -> None:
         """Count the new size of a cache."""
         ...
@@ -49,7 +54,11 @@ class RecordLookup:
         return self._cache[offset]
 
     async def _read(self, offset: int) -> Record:
-        records = await self._logs.read(self._topic, self._partition, offset, self._read_bytes)
+        read_bytes = self._read_bytes
+        if self._budget is not None:
+            # The budget does not count reads in progress, and on a slow node every partition has one.
+            read_bytes = max(min(read_bytes, self._budget.partition_share), MIN_READ_BYTES)
+        records = await self._logs.read(self._topic, self._partition, offset, read_bytes)
         if not records or records[0].offset != offset:
             raise RecordGoneError(f"{self._topic}-{self._partition} has no record at offset {offset} any more")
         self._read_bytes = min(max(READ_RECORDS * size_of(records[0]), MIN_READ_BYTES), MAX_READ_BYTES)

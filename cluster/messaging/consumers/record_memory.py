@@ -79,11 +79,16 @@ class RecordMemory:
         if self.partitions >= self._assigned:
             self._wake_waiting()
 
+    @property
+    def partition_share(self) -> int:
+        """Return each partition's share of half the budget, in bytes."""
+        return self._half // max(1, self.partitions, self._assigned)
+
     def admits(self, consumer: GroupConsumer, held: int) -> bool:
         """Return whether a consumer's partition whose records take `held` bytes may read more."""
         if self.used < self._half and self.partitions >= self._assigned:
             return True
-        return held < self._half // max(1, self.partitions, self._assigned) and not self.is_excessive(consumer)
+        return held < self.partition_share and not self.is_excessive(consumer)
 
     def is_excessive(self, consumer: GroupConsumer) -> bool:
         """Return whether a consumer may not get more records in any partition."""

@@ -97,6 +97,20 @@ async def test_caches_are_evicted_first_and_never_stop_a_partition() -> None:
     assert memory.cached == sum(cache.size for cache in caches) <= HALF // 4
 
 
+async def test_all_partitions_can_read_their_due_records_at_once_within_half_the_budget() -> None:
+    memory, partitions = RecordMemory(32 << 20), 360
+    read = AsyncMock(
+        side_effect=lambda _topic, _partition, offset, _bytes: [Record(offset, 0, None, bytes(10_000), ())]
+    )
+    for _ in range(partitions):
+        memory.add_partition()
+    cache = RecordLookup(Mock(read=read), "t", 0, memory)
+    for offset in range(2):
+        await cache.record(offset)
+    first_bytes, second_bytes = (call.args[-1] for call in read.await_args_list)
+    assert first_bytes < second_bytes <= memory.budget_bytes / 2 / partitions
+
+
 def test_a_partition_keeps_to_its_share_until_the_others_have_loaded_their_retry_logs() -> None:
     memory, woken = RecordMemory(2 * HALF), asyncio.Event()
     with memory.assignment(), memory.assignment():
