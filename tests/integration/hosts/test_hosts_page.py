@@ -69,6 +69,8 @@ class Operator:
         return sorted(self.run("ottla consume orders --from-beginning --exit 2>/dev/null").split())
 
 
+# On a new machine, the variant with Compose first builds the image. Then six hosts load it, and delete it again.
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("variant", ["systemd", pytest.param("compose", marks=pytest.mark.needs("docker"))])
 def test_the_pages_give_a_secure_cluster_and_restore_it(tmp_path: Path, variant: str) -> None:
     with data_center(tmp_path, PORTS) as center:
