@@ -3,6 +3,7 @@
 import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
+from copy import copy
 from itertools import count
 from typing import NamedTuple
 
@@ -109,22 +110,27 @@ class RequestStream:
             )
         loop = asyncio.get_running_loop()
         number = next(self._numbers)
-        answer: asyncio.Future[bytes] = loop.create_future()
-        self._pending[number] = answer
+        self._pending[number] = loop.create_future()
 
         def expired() -> None:
-            if not answer.done():
-                answer.set_exception(PeerGoneError(f"{self._peer} did not answer in {timeout_s:.3g} s"))
+            self._fail(number, PeerGoneError(f"{self._peer} did not answer in {timeout_s:.3g} s"))
 
         timer = loop.call_later(timeout_s, expired)
         self._outbox.put(StreamRequest(number, method, request))
         self.ensure_open()
         try:
-            return await answer
+            # A variable for the future would form a reference cycle with the error's traceback. On a slow host, the
+            # requests that have timed out would then fill the node's memory.
+            return await self._pending[number]
         finally:
             timer.cancel()
-            self._pending.pop(number, None)
+            del self._pending[number]
             self._outbox.discard(number)
+
+    def _fail(self, number: int, error: OttlaError) -> None:
+        """Fail a call, if it still waits. Each call needs its own error, because that keeps the call's frames."""
+        if (answer := self._pending.get(number)) is not None and not answer.done():
+            answer.set_exception(error)
 
     def ensure_open(self) -> None:
         """Begin to open the stream, unless it is open."""
@@ -142,20 +148,15 @@ class RequestStream:
         finally:
             self._task = None
             self._outbox = _Outbox()
-            pending, self._pending = self._pending, {}
-            for answer in pending.values():
-                if not answer.done():
-                    answer.set_exception(reason)
+            for number in self._pending:
+                self._fail(number, copy(reason))
 
     async def _receive(self, stream: PeerStream) -> None:
         while True:
             for number, data, refusal in _answers.decode(await stream.receive()):
-                answer = self._pending.get(number)
-                if answer is None or answer.done():
-                    continue
                 if refusal:
-                    answer.set_exception(PeerGoneError(refusal))
-                else:
+                    self._fail(number, PeerGoneError(refusal))
+                elif (answer := self._pending.get(number)) is not None and not answer.done():
                     answer.set_result(data)
 
     async def close(self) -> None:

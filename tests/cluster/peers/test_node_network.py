@@ -1,10 +1,12 @@
 """Plain TCP between two nodes, and the behaviour where it is unavailable."""
 
 import asyncio
+import gc
 import random
 import socket
+import weakref
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import NoReturn
 
 import pytest
@@ -33,6 +35,8 @@ class Echo:
     async def call(self, _source: int, method: str, request: bytes) -> bytes:
         if method == "Never":
             await asyncio.get_running_loop().create_future()
+        if method == "Refused":
+            raise PeerGoneError("refused")
         return request
 
     async def stream(self, method: str, stream: AcceptedStream) -> None:
@@ -153,6 +157,39 @@ async def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on()
             await here.call(peer, "Publish", largest + b"x", LIMIT_S)
         assert not waiting.done()
         waiting.cancel()
+
+
+@pytest.mark.parametrize("failure", ["timeout", "refusal", "closed stream"])
+async def test_a_failed_call_frees_its_callers_data_without_garbage_collection(failure: str) -> None:
+    """On a slow host, many calls with batches time out, and a node rarely collects all reference cycles."""
+
+    class Batches:
+        pass
+
+    async def publish(_batches: Batches) -> None:
+        await here.call(
+            peer, "Refused" if failure == "refusal" else "Never", b"", 0.01 if failure == "timeout" else LIMIT_S
+        )
+
+    async def fail(batches: Batches) -> None:
+        # `pytest.raises` would keep the traceback.
+        with suppress(PeerGoneError):
+            await publish(batches)
+            pytest.fail("the call has succeeded")
+
+    gc.disable()
+    try:
+        async with two_nodes(Echo()) as (here, peer):
+            batches = Batches()
+            reference, call = weakref.ref(batches), asyncio.create_task(fail(batches))
+            del batches
+            await here.call(peer, "Ping", b"", LIMIT_S)
+            if failure == "closed stream":
+                await here.close()
+            await call
+        assert reference() is None
+    finally:
+        gc.enable()
 
 
 async def test_a_node_that_has_stopped_asks_nobody() -> None:
