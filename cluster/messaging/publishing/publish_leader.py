@@ -18,7 +18,7 @@ import msgspec
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
-from ottla.cluster.messaging.publishing.rounds import CommittedBatches
+from ottla.cluster.messaging.publishing.rounds import CommittedBatches, PublishNotConfirmedError
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.security.caller import Caller
@@ -223,7 +223,13 @@ class PublishLeader:
         )
 
     async def _append_in_turn(self, sent: PublishBatches) -> list[Produced]:
-        """Append the batches one by one. Stop at a retriable refusal: that batch is sent again and must come first."""
+        """Append the batches one by one. Stop at a retriable refusal: that batch is sent again and must come first.
+
+        Also stop at the timeout, because the sender repeats its request soon after it. A slow leader would otherwise
+        work on ever more repeats of the same batches, and hold them all in memory.
+        """
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + sent.timeout_ms / 1000
         results: list[Produced] = []
         refused: dict[int, Produced] = {}
         yield_budget, transaction = YieldBudget(), None
@@ -233,6 +239,10 @@ class PublishLeader:
             if order in refused:
                 results.append(refused[order])
                 continue
+            if results and loop.time() >= deadline_s:
+                reason = f"its leader has appended only {len(results)} of {len(sent.batches)} batches in time"
+                results.append(_refused(sent, PublishNotConfirmedError(reason)))
+                break
             results.append(result := await self._append(sent, batch, transaction))
             if result.duplicate:
                 repeated = PartitionBatches(sent.topic, sent.partition, batch)
@@ -240,8 +250,7 @@ class PublishLeader:
             if result.error is not None:
                 if result.error.retriable:
                     break
-                refused[order] = Produced(sent.topic, sent.partition)
-                refused[order].error = result.error
+                refused[order] = _refused(sent, result.error)
             await yield_budget.pause()
         return results
 
@@ -258,3 +267,9 @@ class PublishLeader:
         except OttlaError as error:
             return error
         return None
+
+
+def _refused(sent: PublishBatches, error: OttlaError) -> Produced:
+    result = Produced(sent.topic, sent.partition)
+    result.error = error
+    return result

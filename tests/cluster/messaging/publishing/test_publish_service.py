@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.publish_leader import PublishBatches, PublishLeader
 from ottla.cluster.messaging.publishing.publish_service import PublishService
@@ -132,6 +133,21 @@ def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
     assert found.offsets == []
     assert found.refusal is not None
     assert found.refusal.retriable
+
+
+async def test_a_slow_leader_stops_at_the_timeout_and_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The sender repeats its request after the timeout. A leader that went on would hold all repeats in memory."""
+    partition = leading()
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    partition.on_append.add(lambda: flush(partition))
+    monkeypatch.setattr(YieldBudget, "pause", lambda _self: asyncio.sleep(0.06))
+    await leader.handle_rpc(sent("a"))
+    committed = await leader.handle_rpc(sent("a", "b", "c", "d"))
+    assert committed.offsets == [0, 1]
+    assert committed.refusal is not None
+    assert committed.refusal.retriable
+    assert await leader.handle_rpc(sent("c", "d")) == CommittedBatches([2, 3])
+    assert values_of(partition.log) == [b"a", b"b", b"c", b"d"]
 
 
 def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent() -> None:
