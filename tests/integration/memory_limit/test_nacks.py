@@ -21,7 +21,8 @@ from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc as rpc
 from tests.needs import find_memory_cgroup
 
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("memory-cgroups")]
+# Both cases run at the same time, so six busy nodes share two cores. `STEP_S` limits each step.
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("memory-cgroups"), pytest.mark.timeout(1800)]
 
 LIMIT_BYTES = 256 << 20
 TOPIC, DELAY_MS = "jobs", 10_000
