@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from docs.build_site import ROOT, SETTINGS, copy_sources
+from ottla.app.handlers import call_scopes
 
 
 def test_every_page_is_in_the_navigation() -> None:
@@ -18,7 +19,10 @@ def test_every_page_is_in_the_navigation() -> None:
 
 
 @pytest.mark.parametrize("module", ["ottla", "ottla.sync", "ottla.testing", "ottla.database", "ottla.django"])
-def test_every_public_name_is_in_the_reference(module: str) -> None:
+def test_every_public_name_is_in_the_reference(module: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The import of ottla.django sets these for the whole process. They must not reach the handlers of later tests.
+    for scope in ("in_thread", "in_task", "on_stop"):
+        monkeypatch.setattr(call_scopes, scope, None)
     lines = {
         line for page in ROOT.glob("docs/reference/api/*.md") for line in page.read_text(encoding="utf-8").splitlines()
     }
