@@ -294,7 +294,11 @@ def test_a_share_group_gets_only_committed_records() -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
-@pytest.mark.parametrize("seed", seeds(5))
+SESSION_STARTS_AGAIN = 202701040004
+"""With this seed, a member cannot leave, and its group gets a new coordinator 15 s after the last fault."""
+
+
+@pytest.mark.parametrize("seed", [*seeds(5), pytest.param(SESSION_STARTS_AGAIN, marks=pytest.mark.level("nightly"))])
 def test_all_guarantees_hold_under_frequent_faults_of_leaders(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("replication", seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation
