@@ -12,6 +12,7 @@ from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry
 from ottla.lab.loop import simulate
 from ottla.retries import action_writer, topic_names
+from ottla.retries.core.finished_offsets import is_reset
 from ottla.retries.core.policy import AfterExhaustion
 from ottla.retries.ports import NewRecord
 from tests.ottla.app.harness import EXPIRES_S, Process
@@ -108,9 +109,16 @@ class OperatedHistory(History):
         await self._stop_all()
         self.has_refunds = not self.has_refunds
         self.waited |= {
-            (retry.topic_partition.partition, retry.offset) for retry in await self._waiting() if retry.tries.calls
+            (retry.topic_partition.partition, retry.offset)
+            for retry in await self._waiting()
+            if retry.tries.calls and not self._will_be_replayed(retry)
         }
         await self.begin()
+
+    def _will_be_replayed(self, retry: PendingRetry) -> bool:
+        """Return whether a reset that no worker has seen yet makes this a new record, which a filter may drop."""
+        committed = self.harness.committed.get(retry.topic_partition, OffsetAndMetadata(0))
+        return is_reset(committed.offset, committed.metadata) and retry.offset >= committed.offset
 
     async def _calm(self) -> None:
         loop = asyncio.get_running_loop()
@@ -144,3 +152,10 @@ def test_no_record_is_lost(part: int, monkeypatch: pytest.MonkeyPatch, caplog: p
             history.check()
         except AssertionError as error:
             raise AssertionError(f"seed {seed}: {error}") from error
+
+
+def test_a_handler_is_removed_before_any_worker_has_seen_a_reset(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(action_writer, "CLEAN_MIN", 20)
+    history = OperatedHistory(202701040101)
+    simulate(history.play())
+    history.check()
