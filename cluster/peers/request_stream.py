@@ -113,7 +113,7 @@ class RequestStream:
         self._pending[number] = loop.create_future()
 
         def expired() -> None:
-            self._fail(number, PeerGoneError(f"{self._peer} did not answer in {timeout_s:.3g} s"))
+            self._complete(number, PeerGoneError(f"{self._peer} did not answer in {timeout_s:.3g} s"))
 
         timer = loop.call_later(timeout_s, expired)
         self._outbox.put(StreamRequest(number, method, request))
@@ -127,10 +127,18 @@ class RequestStream:
             del self._pending[number]
             self._outbox.discard(number)
 
-    def _fail(self, number: int, error: OttlaError) -> None:
-        """Fail a call, if it still waits. Each call needs its own error, because that keeps the call's frames."""
-        if (answer := self._pending.get(number)) is not None and not answer.done():
-            answer.set_exception(error)
+    def _complete(self, number: int, result: bytes | OttlaError) -> None:
+        """Give a call its reply or its error, unless it has already ended.
+
+        Calls must not share an error: its traceback would keep all their requests in memory.
+        """
+        future = self._pending.get(number)
+        if future is None or future.done():
+            return
+        if isinstance(result, OttlaError):
+            future.set_exception(result)
+        else:
+            future.set_result(result)
 
     def ensure_open(self) -> None:
         """Begin to open the stream, unless it is open."""
@@ -149,15 +157,12 @@ class RequestStream:
             self._task = None
             self._outbox = _Outbox()
             for number in self._pending:
-                self._fail(number, copy(reason))
+                self._complete(number, copy(reason))
 
     async def _receive(self, stream: PeerStream) -> None:
         while True:
             for number, data, refusal in _answers.decode(await stream.receive()):
-                if refusal:
-                    self._fail(number, PeerGoneError(refusal))
-                elif (answer := self._pending.get(number)) is not None and not answer.done():
-                    answer.set_result(data)
+                self._complete(number, PeerGoneError(refusal) if refusal else data)
 
     async def close(self) -> None:
         """End the stream. Waiting callers get a PeerGoneError, and no calls are allowed after this."""
