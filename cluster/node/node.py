@@ -136,6 +136,7 @@ class Node:
                 self.security.peers,
                 advertised=endpoints[PEER].address,
                 control_port=control_port(config),
+                memory=memory_share(config),
             )
             peer_network = self._platform.wrap_network(network)
             if config.lab_enable and config.console_enable:

@@ -46,8 +46,9 @@ BLOCKED_S = 60.0
 class _NodeService:
     """Serves a node's peer calls, including those that arrive over request streams."""
 
-    def __init__(self, service: PeerService, tcp: TcpStreams) -> None:
+    def __init__(self, service: PeerService, tcp: TcpStreams, memory: int | None) -> None:
         self._service = service
+        self._memory = memory
         self._tcp = tcp
 
     async def call(self, source: int, method: str, request: bytes) -> bytes:
@@ -60,7 +61,7 @@ class _NodeService:
         """Serve a request stream, or pass another stream to the node's service."""
         if method in REQUEST_STREAMS:
             with suppress(PeerGoneError):
-                await request_stream.serve(self._service, stream)
+                await request_stream.serve(self._service, stream, self._memory)
         else:
             await self._service.stream(method, stream)
 
@@ -77,11 +78,13 @@ class NodeNetwork:
         *,
         advertised: str = "",
         control_port: int = 0,
+        memory: int | None = None,
     ) -> None:
         """The peer listener binds the address `listen`, and other nodes reach it at `advertised`.
 
-        TCP streams use `control_port`; 0 takes any free port.
+        TCP streams use `control_port`; 0 takes any free port. `memory` is the node's limit in bytes, if it has one.
         """
+        self._memory = memory
         self._control_endpoint = Endpoint(PEER, listen.rpartition(":")[0], control_port)
         self.grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised)
         self._tcp = TcpStreams(node_id, cluster_id, self.grpc.listener_tls, advertised)
@@ -93,7 +96,7 @@ class NodeNetwork:
 
     async def serve(self, service: PeerService) -> None:
         """Listen for TCP streams and for gRPC."""
-        served = _NodeService(service, self._tcp)
+        served = _NodeService(service, self._tcp, self._memory)
         try:
             await self._tcp.serve(self._control_endpoint, served)
             await self.grpc.serve(served)

@@ -19,6 +19,7 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
 )
+from ottla.cluster.settings.cgroup_limits import listener_share
 from ottla.common.concurrency import run_until_first_ends, wait_for_futures
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
@@ -171,8 +172,14 @@ class RequestStream:
             await wait_for_futures((self._task,))
 
 
-async def serve(service: PeerService, stream: PeerStream) -> None:
-    """Answer a peer's requests concurrently until its stream ends. Raises PeerGoneError."""
+async def serve(service: PeerService, stream: PeerStream, memory: int | None) -> None:
+    """Answer a peer's requests concurrently until its stream ends. Raises PeerGoneError.
+
+    `memory` is the node's limit in bytes, if it has one. Requests beyond their share of it stay with the peer, which
+    drops them when they time out.
+    """
+    # A request is in memory twice: as it was sent, and decoded.
+    max_bytes = listener_share(2 * MAX_IN_FLIGHT_BYTES, memory) // 2
     outbox = _Outbox()
     answering: dict[asyncio.Task[None], int] = {}
     held_bytes = 0
@@ -191,7 +198,7 @@ async def serve(service: PeerService, stream: PeerStream) -> None:
                 answering[task] = len(request.data)
                 held_bytes += len(request.data)
                 task.add_done_callback(answered)
-            while len(answering) >= MAX_IN_FLIGHT or held_bytes >= MAX_IN_FLIGHT_BYTES:
+            while len(answering) >= MAX_IN_FLIGHT or held_bytes >= max_bytes:
                 await wait_for_futures(answering, until_first=True)
 
     try:

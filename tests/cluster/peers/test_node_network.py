@@ -12,7 +12,14 @@ from typing import NoReturn
 import pytest
 import structlog
 
-from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, PeerRefusedError, PeerRequestTooLargeError
+from ottla.cluster.peers.network import (
+    AcceptedStream,
+    Peer,
+    PeerGoneError,
+    PeerRefusedError,
+    PeerRequestTooLargeError,
+    TrafficClass,
+)
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
@@ -56,10 +63,10 @@ async def echoed(network: NodeNetwork, peer: Peer, method: str) -> bytes:
 
 
 @asynccontextmanager
-async def two_nodes(service: Echo) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
+async def two_nodes(service: Echo, memory: int | None = None) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
     """Yield the network of node 1, and the peer, node 2, that offers the service."""
     peer = Peer(2, f"{HOST}:{free_base_port(1, random.Random())}")
-    there = NodeNetwork(2, peer.address, lambda: "c")
+    there = NodeNetwork(2, peer.address, lambda: "c", memory=memory)
     here = NodeNetwork(1, f"{HOST}:0", lambda: "c", advertised="node1:9190")
     await there.serve(service)
     try:
@@ -157,6 +164,40 @@ async def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on()
             await here.call(peer, "Publish", largest + b"x", LIMIT_S)
         assert not waiting.done()
         waiting.cancel()
+
+
+@pytest.mark.parametrize(("memory", "admitted"), [(256 << 20, 8), (None, 64)])
+async def test_a_peers_unanswered_requests_take_at_most_a_share_of_the_memory(
+    memory: int | None, admitted: int
+) -> None:
+    """A slow leader gets the same batches again and again. They used to take half of a limit of 256 MB."""
+
+    class SlowLeader(Echo):
+        answers = asyncio.Semaphore(0)
+        arrivals = asyncio.Semaphore(0)
+        unanswered = most_unanswered = 0
+
+        async def call(self, _source: int, method: str, request: bytes) -> bytes:
+            if method == "Publish":
+                self.unanswered += 1
+                self.most_unanswered = max(self.most_unanswered, self.unanswered)
+                self.arrivals.release()
+                await self.answers.acquire()
+                self.unanswered -= 1
+            return b""
+
+    leader, request = SlowLeader(), bytes(1 << 20)
+    async with two_nodes(leader, memory) as (here, peer), asyncio.TaskGroup() as tasks:
+        for _ in range(2 * admitted):
+            tasks.create_task(here.call(peer, "Publish", request, LIMIT_S, TrafficClass.CLIENTS))
+        for _ in range(admitted):
+            await leader.arrivals.acquire()
+        # Heartbeats still arrive. Meanwhile the leader has time to read more requests than it should.
+        for _ in range(100):
+            await here.call(peer, "Heartbeat", b"", LIMIT_S)
+        for _ in range(2 * admitted):
+            leader.answers.release()
+    assert leader.most_unanswered == admitted
 
 
 @pytest.mark.parametrize("failure", ["timeout", "refusal", "closed stream"])
