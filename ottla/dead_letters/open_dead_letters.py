@@ -137,7 +137,8 @@ class OpenDeadLetters:
             if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise
             raise DeadLetterNotFoundError(
-                f"there is no topic {self._topic.topic}: no ottla.App has run with group {self._group}"
+                f"there is no topic {self._topic.topic}: no ottla.App has run with group {self._group}, "
+                "and no call of Consume or Pull has made a dead letter in it"
             ) from error
 
 

@@ -81,7 +81,10 @@ class PendingRetries:
     async def find(self) -> list[PendingRetry]:
         """Return the first waiting record of each key. Raises RetryNotFoundError for a group without a retry log."""
         if not self._partitions:
-            raise RetryNotFoundError(f"group {self._group} has no retry log: no ottla.App has run with this group")
+            raise RetryNotFoundError(
+                f"group {self._group} has no retry log: no ottla.App and no call of Consume or Pull has used it. "
+                "Check its name with `ottla groups list`"
+            )
         return [retry for topic_partition in self._partitions for retry in await self._of_partition(topic_partition)]
 
     async def _of_partition(self, topic_partition: TopicPartition) -> list[PendingRetry]:
