@@ -29,7 +29,8 @@ from ottla.local.ports import free_base_port
 
 ROOT = Path(__file__).parents[1]
 IDLE_S = 3.0
-KILLS = 5
+KILLS = 15
+"""Single failovers vary by a factor of five, so the median of a few says little."""
 MEGABYTE = 1 << 20
 
 
