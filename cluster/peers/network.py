@@ -52,7 +52,7 @@ class Probe(Enum):
 
 
 class TrafficClass(Enum):
-    """The class of a request. Requests of one class share a connection and may wait for each other."""
+    """The class of a request. Requests of different classes never share a connection or wait for each other."""
 
     CONTROL = "Control"
     """Requests that the cluster needs to work, such as heartbeats. They never wait behind client requests."""

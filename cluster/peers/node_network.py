@@ -38,6 +38,9 @@ PORT = "TcpPort"
 """The call that returns the port of a node's TCP streams."""
 PORT_TIMEOUT_S = 1.0
 REQUEST_STREAMS = frozenset(traffic.value for traffic in TrafficClass)
+WITH_RECORDS = frozenset({"Publish", "PublishConditional", "StoreDelayed"})
+"""These requests have a request stream of their own. A peer stops reading it when they fill their share of its memory,
+but may need other requests to answer them, such as VerifyTransaction. On one stream, two nodes could deadlock."""
 OVER_GRPC = frozenset({"Replicate"})
 BLOCKED_S = 60.0
 """Time until TCP is tried again after a peer's TCP port was unreachable."""
@@ -91,7 +94,7 @@ class NodeNetwork:
         self._ports: dict[Peer, int] = {}
         self._blocked: dict[Peer, float] = {}
         """Loop time until which a peer's TCP port is not tried."""
-        self._request_streams: dict[tuple[Peer, str], RequestStream] = {}
+        self._request_streams: dict[tuple[Peer, TrafficClass, bool], RequestStream] = {}
         self._closed = False
 
     async def serve(self, service: PeerService) -> None:
@@ -111,7 +114,8 @@ class NodeNetwork:
         if method == INTRODUCE:
             # The two nodes may not know each other yet, and streams require that they do.
             return await self.grpc.call(peer, method, request, timeout_s)
-        return await self._request_stream(peer, traffic).call(method, request, timeout_s)
+        stream = self._request_stream(peer, traffic, with_records=method in WITH_RECORDS)
+        return await stream.call(method, request, timeout_s)
 
     async def connect_standby(self, peer: Peer) -> None:
         """Make the connections that this node needs if the peer becomes its leader. Raises PeerGoneError."""
@@ -119,14 +123,15 @@ class NodeNetwork:
             await self.grpc.connect_ahead(peer, method)
         for traffic in TrafficClass:
             self._request_stream(peer, traffic).ensure_open()
+        self._request_stream(peer, TrafficClass.CLIENTS, with_records=True).ensure_open()
 
-    def _request_stream(self, peer: Peer, traffic: TrafficClass) -> RequestStream:
+    def _request_stream(self, peer: Peer, traffic: TrafficClass, *, with_records: bool = False) -> RequestStream:
         if self._closed:
             raise PeerGoneError("this node has stopped and sends no more requests")
-        key = peer, traffic.value
+        key = peer, traffic, with_records
         stream = self._request_streams.get(key)
         if stream is None:
-            stream = self._request_streams[key] = RequestStream(self, *key)
+            stream = self._request_streams[key] = RequestStream(self, peer, traffic.value)
         return stream
 
     @asynccontextmanager

@@ -31,7 +31,8 @@ FRAME_BYTES = 1 << 20
 REQUEST_BYTES_MAX = FRAME_BYTES_MAX - FRAME_BYTES
 MAX_IN_FLIGHT = 10_000
 MAX_IN_FLIGHT_BYTES = 64 << 20
-"""Limits for the number and size of one peer's unanswered requests. Above them no more are read."""
+"""Limits for the number and size of one stream's unanswered requests. Above them no more are read. A node with little
+memory has a lower limit for the size."""
 
 
 class StreamRequest(NamedTuple):

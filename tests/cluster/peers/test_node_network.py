@@ -12,6 +12,9 @@ from typing import NoReturn
 import pytest
 import structlog
 
+from ottla.cluster.messaging.conditional.conditional_leader import PUBLISH_CONDITIONAL
+from ottla.cluster.messaging.delays.delay_service import STORE_DELAYED
+from ottla.cluster.messaging.publishing.publish_leader import PUBLISH
 from ottla.cluster.peers.network import (
     AcceptedStream,
     Peer,
@@ -24,6 +27,7 @@ from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
 from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
+from ottla.cluster.services.producer_transaction import VERIFY
 from ottla.local.ports import free_base_port
 from tests.support.timeouts import LIMIT_S
 
@@ -159,9 +163,9 @@ async def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on()
     async with two_nodes(Echo()) as (here, peer), asyncio.TaskGroup() as tasks:
         waiting = tasks.create_task(here.call(peer, "Never", b"", LIMIT_S))
         largest = bytes(REQUEST_BYTES_MAX)
-        assert await here.call(peer, "Publish", largest, LIMIT_S) == largest
+        assert await here.call(peer, "Ping", largest, LIMIT_S) == largest
         with pytest.raises(PeerRequestTooLargeError, match=str(REQUEST_BYTES_MAX)):
-            await here.call(peer, "Publish", largest + b"x", LIMIT_S)
+            await here.call(peer, "Ping", largest + b"x", LIMIT_S)
         assert not waiting.done()
         waiting.cancel()
 
@@ -198,6 +202,27 @@ async def test_a_peers_unanswered_requests_take_at_most_a_share_of_the_memory(
         for _ in range(2 * admitted):
             leader.answers.release()
     assert leader.most_unanswered == admitted
+
+
+@pytest.mark.parametrize("method", [PUBLISH.name, PUBLISH_CONDITIONAL.name, STORE_DELAYED.name])
+async def test_requests_with_records_do_not_hold_up_other_requests(method: str) -> None:
+    """A leader appends a transaction's records once the coordinator has verified it. Two nodes that had reached their
+    limits with each other's records used to wait for each other until their clients gave up.
+    """
+    at_limit, verified = asyncio.Event(), asyncio.Event()
+
+    class Leader(Echo):
+        async def call(self, _source: int, method: str, request: bytes) -> bytes:
+            if request:
+                at_limit.set()
+                await verified.wait()
+            return method.encode()
+
+    async with two_nodes(Leader(), 256 << 20) as (here, peer), asyncio.TaskGroup() as tasks:
+        tasks.create_task(here.call(peer, method, bytes(8 << 20), LIMIT_S, TrafficClass.CLIENTS))
+        await at_limit.wait()
+        assert await here.call(peer, VERIFY.name, b"", LIMIT_S, VERIFY.traffic) == b"VerifyTransaction"
+        verified.set()
 
 
 @pytest.mark.parametrize("failure", ["timeout", "refusal", "closed stream"])

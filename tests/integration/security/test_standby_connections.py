@@ -25,7 +25,9 @@ def test_handshakes_and_logins_happen_before_a_failover(monkeypatch: pytest.Monk
 
     async def connect(node: NodeNetwork, peer: Peer) -> None:
         await connect_standby(node, peer)
-        if all(node._request_stream(peer, each)._task for each in TrafficClass):
+        streams = [node._request_stream(peer, traffic) for traffic in TrafficClass]
+        streams.append(node._request_stream(peer, TrafficClass.CLIENTS, with_records=True))
+        if all(stream._task for stream in streams):
             connected.add((node, peer.node_id))
 
     monkeypatch.setattr(PasswordVerifier, "verify_password", verify)
