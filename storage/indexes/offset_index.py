@@ -13,7 +13,7 @@ file of their own.
 import sys
 from array import array
 from bisect import bisect_left, bisect_right
-from itertools import pairwise
+from operator import lt
 from typing import NamedTuple
 
 from ottla.records.batch import BatchHeader
@@ -70,10 +70,7 @@ class OffsetIndex:
 
     def copy(self) -> "OffsetIndex":
         """Return a copy that a thread can use while this index changes."""
-        index = OffsetIndex(self.base_offset)
-        index._offsets, index._positions, index._crcs = self._offsets[:], self._positions[:], self._crcs[:]
-        index._sums, index.has_crcs = self._sums[:], self.has_crcs
-        return index
+        return self.entries_from(self.base_offset)
 
     def floor(self, offset: int) -> tuple[int, int]:
         """Return (offset, position) of the last indexed batch that begins at or before `offset`; (base offset, 0) if
@@ -141,35 +138,43 @@ class OffsetIndex:
         """Encode the index in Kafka's format: big-endian pairs."""
         pairs = array("I", bytes(len(self) * ENTRY_BYTES))
         pairs[0::2], pairs[1::2] = self._offsets, self._positions
-        return _big_endian(pairs).tobytes()
+        return big_endian(pairs).tobytes()
 
     def encode_crcs(self) -> bytes:
         """Encode the CRCs of the entries, and then their sums."""
-        return _big_endian(self._crcs + self._sums).tobytes()
+        return big_endian(self._crcs + self._sums).tobytes()
+
+    def entries_from(self, offset: int) -> "OffsetIndex":
+        """Return a copy of the entries of the batches that begin at or after `offset`."""
+        index, first = OffsetIndex(self.base_offset), bisect_left(self._offsets, offset - self.base_offset)
+        index._offsets, index._positions = self._offsets[first:], self._positions[first:]
+        index._crcs, index._sums, index.has_crcs = self._crcs[first:], self._sums[first:], self.has_crcs
+        return index
 
     @classmethod
     def decode(cls, base_offset: int, data: bytes, segment_bytes: int, crcs: bytes | None = None) -> "OffsetIndex":
         """Decode an index. Raises UnreadableFileError if it can't belong to a segment of this size."""
         if len(data) % ENTRY_BYTES:
             raise UnreadableFileError(f"offset index of {len(data)} bytes has an incomplete entry")
-        pairs = _big_endian(array("I", data))
+        pairs = big_endian(array("I", data))
         index = cls(base_offset)
         index._offsets, index._positions = pairs[0::2], pairs[1::2]
-        columns = _big_endian(array("I", crcs or bytes(len(data))))
+        columns = big_endian(array("I", crcs or bytes(len(data))))
         index._crcs, index._sums, index.has_crcs = columns[: len(index)], columns[len(index) :], crcs is not None
-        if not _rising(index._offsets) or not _rising(index._positions):
+        if not is_increasing(index._offsets) or not is_increasing(index._positions):
             raise UnreadableFileError("offset index is not increasing")
         if index._positions and index._positions[-1] >= segment_bytes:
             raise UnreadableFileError("offset index points past the end of its segment")
         return index
 
 
-def _big_endian(column: "array[int]") -> "array[int]":
+def big_endian(column: "array[int]") -> "array[int]":
     """Convert numbers to or from big-endian, in place."""
     if sys.byteorder == "little":
         column.byteswap()
     return column
 
 
-def _rising(column: "array[int]") -> bool:
-    return all(a < b for a, b in pairwise(column))
+def is_increasing(column: "array[int]") -> bool:
+    """Return whether each number is larger than the one before it."""
+    return all(map(lt, column, column[1:]))

@@ -1,17 +1,17 @@
 """Sparse time index of a segment: timestamp -> offset, in Kafka's `.timeindex` format (timestamp 8, relative offset 4).
 
 An entry (t, o) means that `t` is the largest timestamp up to the batch at `o`, and that this batch has it. So all
-batches before that one have only smaller timestamps.
+batches before that one have only smaller timestamps. The index has the largest timestamp up to each batch of the offset
+index.
 """
 
 from array import array
 from bisect import bisect_left, bisect_right
-from struct import Struct
 
 from ottla.storage.errors import UnreadableFileError
+from ottla.storage.indexes.offset_index import big_endian, is_increasing
 
-_ENTRY = Struct(">qI")
-ENTRY_BYTES = _ENTRY.size
+ENTRY_BYTES = 12
 
 
 class TimeIndex:
@@ -45,6 +45,12 @@ class TimeIndex:
             self._timestamps.append(timestamp_ms)
             self._offsets.append(relative)
 
+    def copy(self) -> "TimeIndex":
+        """Return a copy."""
+        index = TimeIndex(self.base_offset)
+        index._timestamps, index._offsets = self._timestamps[:], self._offsets[:]
+        return index
+
     def offset_before(self, timestamp_ms: int) -> int:
         """Return the offset from which to search for the first record at or after `timestamp_ms`."""
         index = bisect_left(self._timestamps, timestamp_ms)
@@ -62,20 +68,24 @@ class TimeIndex:
         keep = bisect_right(self._offsets, relative - 1) if relative > 0 else 0
         del self._offsets[keep:], self._timestamps[keep:]
 
-    def encode(self) -> bytes:
-        """Encode the index in Kafka's format, big-endian."""
-        pairs = zip(self._timestamps, self._offsets, strict=True)
-        return b"".join(_ENTRY.pack(timestamp, offset) for timestamp, offset in pairs)
+    def encode(self, start_offset: int = 0) -> bytes:
+        """Encode the entries from an offset on in Kafka's format, big-endian."""
+        first = bisect_left(self._offsets, start_offset - self.base_offset)
+        # A segment may have 260,000 entries, so whole columns of four bytes are copied.
+        halves = array("I", big_endian(self._timestamps[first:]).tobytes())
+        words = array("I", bytes((len(self) - first) * ENTRY_BYTES))
+        words[0::3], words[1::3], words[2::3] = halves[0::2], halves[1::2], big_endian(self._offsets[first:])
+        return words.tobytes()
 
     @classmethod
     def decode(cls, base_offset: int, data: bytes) -> "TimeIndex":
         """Decode an index. Raises UnreadableFileError if the data can't be an index."""
         if len(data) % ENTRY_BYTES:
             raise UnreadableFileError(f"time index of {len(data)} bytes has an incomplete entry")
-        index = cls(base_offset)
-        for timestamp, relative in _ENTRY.iter_unpack(data):
-            before = len(index)
-            index.append(timestamp, relative + base_offset)
-            if len(index) == before:
-                raise UnreadableFileError("time index is not increasing")
+        index, words = cls(base_offset), array("I", data)
+        halves = array("I", bytes(len(data) // ENTRY_BYTES * 8))
+        halves[0::2], halves[1::2] = words[0::3], words[1::3]
+        index._timestamps, index._offsets = big_endian(array("q", halves.tobytes())), big_endian(words[2::3])
+        if not is_increasing(index._timestamps) or not is_increasing(index._offsets):
+            raise UnreadableFileError("time index is not increasing")
         return index
