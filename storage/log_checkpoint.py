@@ -6,9 +6,12 @@ from ottla.common import formats
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError
+from ottla.storage.indexes.active_index import ActiveIndex
 from ottla.storage.indexes.offset_index import CrcSum
 from ottla.storage.leader_epochs import EpochEnd
+from ottla.storage.producers.recent_snapshots import Snapshot
 from ottla.storage.segment_check import Fingerprint
+from ottla.storage.segment_name import SegmentKey
 
 FILE_NAME = "log.checkpoint"
 
@@ -21,7 +24,7 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     """Every byte before this offset was synced."""
     sequence: int
     """The sequence of the newest segment. A later truncation creates a newer segment that begins at a lower offset."""
-    segment: tuple[int, int]
+    segment: SegmentKey
     """The sequence and the revision of the segment that ended at the recovery point."""
     position: int
     """The size of that segment."""
@@ -41,14 +44,20 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     """The sequences of the segments that a start must check. It finds their damage again, or none."""
     incomplete_from: int | None = None
     """As in `LogDamage`."""
-    fingerprints: dict[tuple[int, int], Fingerprint] = {}
+    fingerprints: dict[SegmentKey, Fingerprint] = {}
     """By the sequence and the revision of their segments."""
-    crc_sums: dict[tuple[int, int], CrcSum] = {}
+    crc_sums: dict[SegmentKey, CrcSum] = {}
     """Likewise. They cover only synced bytes, and a rebuilt index is compared with them. Release 0.1.0 drops them."""
     superseding_end: EpochEnd | None = None
     """As in `LogState`. Release 0.1.0 does not write it."""
     knows_superseding_end: bool = False
     """As in `LogState`."""
+    indexes: dict[SegmentKey, ActiveIndex] = {}
+    """Those of the segment that ended at the recovery point, so that a start can continue there. A damaged segment
+    keeps its last entry, whose CRCs show the damage again. Version 2.
+    """
+    snapshots: tuple[Snapshot, ...] = ()
+    """Earlier producer states, for a truncation below the recovery point. Version 2."""
 
 
 _decoder = msgspec.msgpack.Decoder(LogCheckpoint)

@@ -30,6 +30,7 @@ from ottla.storage.disk import Disk, DiskFile, DiskLock
 from ottla.storage.disk_reserve import with_reserve
 from ottla.storage.errors import DataDirectoryError, LogOfflineError, UnreadableFileError, write_permission_advice
 from ottla.storage.log_config import LogConfig
+from ottla.storage.log_recovery import RecoveryProgress
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.segment_files import SegmentFiles
 
@@ -95,6 +96,8 @@ class LogDirectory:
         """Why a log could not be opened, closed or removed, by folder."""
         self.loaded_ms = 0
         """The wall-clock time at which the logs were opened, even if the clock was wrong."""
+        self.recovery = RecoveryProgress()
+        """What `load` has read so far."""
         self._lock = lock
         self._removals: dict[str, None] = {}
         self._removal_requested = asyncio.Event()
@@ -227,6 +230,7 @@ class LogDirectory:
             now_ms=self.loaded_ms,
             repairable=True,
             synced_offset=synced_offset,
+            progress=self.recovery,
         )
         self.identities[key] = identity
 

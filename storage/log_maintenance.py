@@ -5,9 +5,14 @@ import contextlib
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 
+from crc32c import crc32c
+from msgspec.structs import replace
+
+from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.storage import append_times, log_checkpoint
 from ottla.storage.disk import DISK_FULL_ERRNOS
 from ottla.storage.errors import SegmentDamagedError
+from ottla.storage.indexes import active_index
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import save_snapshot, snapshot_of
@@ -15,6 +20,7 @@ from ottla.storage.log_state import LogState
 from ottla.storage.retention import SegmentFacts, expired
 from ottla.storage.segment import Segment
 from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX, Fingerprint
+from ottla.storage.segment_name import SegmentKey
 
 INDEXES_WORTH_SAVING_BYTES = 1024 * 1024
 """Below this size, rebuilding the active segment's indexes at the start is faster than writing them at the stop."""
@@ -25,7 +31,7 @@ class LogMaintenance:
 
     def __init__(self, log: LogState, saved: LogCheckpoint | None) -> None:
         self._log = log
-        self._saved = saved
+        self._saved = None if saved is None else _with_digest(saved)
         """The checkpoint that is on the disk."""
         self.lock = asyncio.Lock()
 
@@ -37,7 +43,9 @@ class LogMaintenance:
     async def _checkpoint(self, *, closing: bool) -> None:
         log = self._log
         while True:
-            truncations, content = log.truncations, _checkpoint_of(log)
+            log.snapshots.take_if_cheap(log.active.name, log.log_end_offset, log.producers)
+            truncations, cost, index = log.truncations, log.recovery_cost, self._index_update()
+            content = _checkpoint_of(log)
             await _make_durable(log, content.recovery_point)
             if log.truncations == truncations:
                 break
@@ -52,14 +60,38 @@ class LogMaintenance:
             # Release 0.1.0 would continue the index of a segment with gaps, but without the entries for them.
             if closing and is_worth_saving and not log.active.name.gaps:
                 await log.active.save_indexes()
-            if content != self._saved:
-                await log_checkpoint.save(log.disk, log.folder, content)
-                self._saved = content
+            await self._save(content, index)
+            log.note_checkpoint(cost)
             # After another truncation, a void segment's name may be the only record of where the log starts.
             if log.truncations == truncations:
                 await _remove_void(log)
         except OSError as error:
             raise log.failed("maintain", error) from error
+
+    def _index_update(self) -> active_index.Update | None:
+        """Return what the checkpoint adds to the saved indexes of the active segment, if it saves them."""
+        active = self._log.active
+        if not _saves_active_index(self._log):
+            return None
+        saved = self._saved_indexes.get(active.name.key, active_index.EMPTY)
+        return active_index.update(active.stem, saved, active.indexes_to_save(), active.size, active.end_offset)
+
+    @property
+    def _saved_indexes(self) -> dict[SegmentKey, active_index.ActiveIndex]:
+        return {} if self._saved is None else self._saved.indexes
+
+    async def _save(self, content: LogCheckpoint, update: active_index.Update | None) -> None:
+        """Write a checkpoint whose records are durable, unless the disk has the same one. Raises OSError."""
+        log, old = self._log, self._saved_indexes
+        indexes = {key: index for key, index in old.items() if key[0] in content.damaged_segments}
+        if update is not None and await active_index.append(log.disk, update):
+            indexes[content.segment] = update.saved
+        content = replace(content, indexes=indexes)
+        if (digested := _with_digest(content)) != self._saved:
+            await log_checkpoint.save(log.disk, log.folder, content)
+            self._saved = digested
+        for segment in [segment for segment in log.segments if segment.name.key in old.keys() - indexes.keys()]:
+            await active_index.remove(log.disk, segment.stem)
 
     def checkpoint_is_due(self, now_ms: int) -> bool:
         """Return whether a checkpoint should be written now."""
@@ -69,6 +101,8 @@ class LogMaintenance:
         if _damaged_sequences(log) != (() if saved is None else saved.damaged_segments):
             return True
         if _fingerprints(log) != ({} if saved is None else saved.fingerprints):
+            return True
+        if _saves_active_index(log) and log.active.name.key not in self._saved_indexes:
             return True
         # Only the checkpoint protects the start of an epoch: the CRC of a batch does not cover its epoch.
         noted_offset = max(0 if saved is None else saved.recovery_point - 1, log.local_start_offset)
@@ -206,6 +240,18 @@ def correct_times(log: LogState, first_ms: int, last_ms: int, by_ms: int) -> Non
             segment.last_append_ms += by_ms
             segment.has_side_files = False
     log.producers.correct_times(first_ms, last_ms, by_ms)
+    log.snapshots.clear()
+
+
+def _saves_active_index(log: LogState) -> bool:
+    """Return whether a start could continue at a checkpoint. It must check a segment with gaps or damage as a whole."""
+    active = log.active
+    return log.metadata_level >= ACTIVE_INDEX_LEVEL and active.size > 0 and not active.name.gaps and not active.damage
+
+
+def _with_digest(content: LogCheckpoint) -> LogCheckpoint:
+    """Replace the producer states, which may have 5 MB, with their CRC. That is enough to compare checkpoints."""
+    return replace(content, producers=crc32c(content.producers).to_bytes(4), snapshots=())
 
 
 def _checkpoint_of(log: LogState) -> LogCheckpoint:
@@ -214,7 +260,7 @@ def _checkpoint_of(log: LogState) -> LogCheckpoint:
         local_start_offset=log.local_start_offset,
         recovery_point=log.log_end_offset,
         sequence=log.sequence,
-        segment=(active.name.sequence, active.name.revision),
+        segment=active.name.key,
         position=active.size,
         first_dirty_offset=log.first_dirty_offset,
         epochs=log.epochs.entries(),
@@ -226,22 +272,15 @@ def _checkpoint_of(log: LogState) -> LogCheckpoint:
         damaged_segments=_damaged_sequences(log),
         incomplete_from=log.damage.incomplete_from,
         fingerprints=_fingerprints(log),
-        crc_sums={
-            (segment.name.sequence, segment.name.revision): crc_sum
-            for segment in log.segments
-            if (crc_sum := segment.crc_sum) is not None
-        },
+        crc_sums={segment.name.key: crc_sum for segment in log.segments if (crc_sum := segment.crc_sum) is not None},
         superseding_end=log.superseding_end,
         knows_superseding_end=log.knows_superseding_end,
+        snapshots=tuple(log.snapshots) if log.metadata_level >= ACTIVE_INDEX_LEVEL else (),
     )
 
 
-def _fingerprints(log: LogState) -> dict[tuple[int, int], Fingerprint]:
-    return {
-        (segment.name.sequence, segment.name.revision): segment.fingerprint
-        for segment in log.segments
-        if segment.fingerprint is not None
-    }
+def _fingerprints(log: LogState) -> dict[SegmentKey, Fingerprint]:
+    return {segment.name.key: segment.fingerprint for segment in log.segments if segment.fingerprint is not None}
 
 
 def _damaged_sequences(log: LogState) -> tuple[int, ...]:

@@ -9,32 +9,39 @@ A power cut leaves two kinds of faults in the bytes that were not synced, and so
 Both lie past the recovery point, and a hole also past the offset that the caller knows to be synced. Any other fault is
 damage. A log that is not *repairable*, such as the metadata log, is then refused and left unchanged. A repairable one
 opens with its intact batches: damage between them becomes a damaged range, and damage after the last one a lost end.
+
+A repairable log is not read from the start of its active segment. The checkpoint has that segment's indexes, so the
+scan begins at the last entry before the recovery point. Reads and the scrub find damage in the earlier bytes, as in a
+closed segment. If the scan finds damage, or ends before the recovery point, the whole segment is scanned after all.
 """
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
 
 import msgspec
 
 from ottla.common.wording import counted
+from ottla.records.batch import HEADER_BYTES
 from ottla.storage import append_times, log_checkpoint
 from ottla.storage.batch_scan import has_blank_sector, valid_batch_from
-from ottla.storage.disk import Disk, shortage
+from ottla.storage.disk import Disk, DiskFile, shortage
 from ottla.storage.errors import LogDamagedError, LogOfflineError, SegmentDamagedError, UnreadableFileError
-from ottla.storage.indexes import index_files
-from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX
+from ottla.storage.indexes import active_index, index_files
+from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX, OffsetIndex
 from ottla.storage.leader_epochs import UNDEFINED, UNDEFINED_EPOCH, EpochEnd, LeaderEpochs
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_replay import producers_at, replay
+from ottla.storage.log_replay import producers_at, replay, rewind_producers
 from ottla.storage.log_state import LogState
-from ottla.storage.producers.producer_state import ProducerStates
-from ottla.storage.segment import Segment
+from ottla.storage.producers.producer_state import ProducerStates, open_transactions_in
+from ottla.storage.producers.recent_snapshots import RecentSnapshots
+from ottla.storage.segment import IndexedPrefix, Segment
 from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX, REPLACED, UNREADABLE, DamagedRange
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName, resolve
-from ottla.storage.work_steps import run_steps
+from ottla.storage.work_steps import BATCHES_PER_STEP, run_steps
 
 _NO_BATCH_HAS_THIS_EPOCH = 1 << 32
 
@@ -49,6 +56,21 @@ class RecoveredLog(NamedTuple):
     """Messages for the operator, such as about a truncated tail."""
 
 
+class RecoveryProgress(msgspec.Struct):
+    """How far the opening of some logs has come. The thread that opens them writes it, and others may read it."""
+
+    folder: str = ""
+    """The log that is being opened."""
+    scanned_bytes: int = 0
+    replayed_batches: int = 0
+
+    def read(self, file: DiskFile, position: int, length: int) -> memoryview:
+        """Read for a scan, and count the bytes. Raises OSError."""
+        data = file.read(position, length)
+        self.scanned_bytes += len(data)
+        return data
+
+
 class _Recovery(msgspec.Struct):
     """One recovery: its inputs, and the part of the checkpoint that is still valid after later truncations."""
 
@@ -58,6 +80,7 @@ class _Recovery(msgspec.Struct):
     repairable: bool
     synced_offset: int
     """The caller knows that the records before it were synced, although the checkpoint may not."""
+    progress: RecoveryProgress
     saved: LogCheckpoint | None = None
     has_lost_checkpoint: bool = False
     recovery_point: int = 0
@@ -65,6 +88,7 @@ class _Recovery(msgspec.Struct):
     """The sequence of the newest segment that the log ever had."""
     epochs: LeaderEpochs = msgspec.field(default_factory=LeaderEpochs)
     """The leader epochs of the checkpoint."""
+    snapshots: RecentSnapshots = msgspec.field(default_factory=RecentSnapshots)
     dropped: bool = False
     """Whether bytes at the log's end were dropped, but are still on the disk. A new segment must then begin before any
     append. Otherwise the next start might find the dropped bytes and take them for a continuation.
@@ -131,10 +155,19 @@ def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_
 
 
 def recover(
-    disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int, repairable: bool, synced_offset: int
+    disk: Disk,
+    folder: str,
+    config: LogConfig,
+    *,
+    clean: bool,
+    now_ms: int,
+    repairable: bool,
+    synced_offset: int,
+    progress: RecoveryProgress,
 ) -> RecoveredLog:
     """Open the log in `folder`. Raises LogDamagedError, UnreadableFileError, LogOfflineError, OSError."""
-    run = _Recovery(SegmentFiles(disk, folder), config, now_ms, repairable, synced_offset)
+    run = _Recovery(SegmentFiles(disk, folder), config, now_ms, repairable, synced_offset, progress)
+    progress.folder, scanned_before = folder, progress.scanned_bytes
     live, log_start = _find_segments(run)
     run.files.lost_end.load()
     segments = _open_segments(run, live, clean=clean)
@@ -163,6 +196,9 @@ def recover(
         superseding_end=_superseding_end(saved, segments, epochs, purged_offset),
         # Without a checkpoint, a log with gaps may be a partial copy.
         knows_superseding_end=saved.knows_superseding_end if saved else not purged_offset,
+        snapshots=run.snapshots,
+        # The scan does not count batches, so this assumes the smallest ones.
+        recovery_cost=(progress.scanned_bytes - scanned_before) // HEADER_BYTES,
     )
     for segment in segments:
         state.damage.note_check(segment)
@@ -199,6 +235,7 @@ def _find_segments(run: _Recovery) -> tuple[list[SegmentName], int]:
     log_start = live[0].base_offset
     if saved is not None and not any(name.resets for name in newer):
         log_start, run.epochs = max(log_start, saved.local_start_offset), LeaderEpochs(saved.epochs)
+        run.snapshots = RecentSnapshots(saved.snapshots)
     while len(live) > 1 and live[1].base_offset <= log_start:
         files.make_void(live.pop(0))
     point = log_start if saved is None else saved.recovery_point
@@ -305,8 +342,7 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
     """Load a segment's state. Returns the damage after its last intact batch, if its end offset is not known."""
     saved, size, name = run.saved, segment.file.size, segment.name
     end = run.recovery_point if following is None else following.base_offset
-    key = name.sequence, name.revision
-    segment.expect(*((None, None) if saved is None else (saved.fingerprints.get(key), saved.crc_sums.get(key))))
+    _expect(run, segment, None)
     indexes = index_files.load(run.files.disk, segment.stem, segment.base_offset)
     is_trusted = end <= run.recovery_point
     if following is None:
@@ -319,14 +355,7 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
         segment.use_saved(indexes)
         segment.has_side_files = following is not None
         return None
-    is_closed = following is not None and not following.provisional
-    tail = _rescan(run, segment, end if is_closed else None)
-    if following is not None and segment.end_offset > end:
-        # The log was truncated here.
-        tail = _rescan(run, segment, end)
-    if not is_closed and segment.damage and run.is_unsynced_hole(segment, segment.damage[0]):
-        tail = segment.damage[0]
-        _rescan(run, segment, tail.start_offset)
+    tail = _scan_after_checkpoint(run, segment, following, 0 if indexes is None else indexes.size)
     _report_damage(run, segment)
     if following is None and _has_longer_index(segment, indexes):
         # New batches must not take the positions for which the saved index has other CRCs.
@@ -337,6 +366,67 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
         segment.last_append_ms = (
             run.now_ms if segment.damage else append_times.last_append_after_rescan(segment, saved, run.now_ms)
         )
+    return tail
+
+
+def _expect(run: _Recovery, segment: Segment, crcs: OffsetIndex | None) -> None:
+    if run.saved is None:
+        segment.expect(None, None, None)
+    else:
+        segment.expect(run.saved.fingerprints.get(segment.name.key), run.saved.crc_sums.get(segment.name.key), crcs)
+
+
+def _scan_after_checkpoint(
+    run: _Recovery, segment: Segment, following: SegmentName | None, indexed_bytes: int
+) -> DamagedRange | None:
+    """Scan as little of a segment as possible; returns as `_load` does. Its index files cover `indexed_bytes`."""
+    saved = None if run.saved is None else run.saved.indexes.get(segment.name.key)
+    indexes = None if saved is None else active_index.load(segment.disk, segment.stem, segment.base_offset, saved)
+    if saved is None or indexes is None:
+        if run.saved is not None:
+            # The next checkpoint must not continue a damaged file.
+            run.saved.indexes.pop(segment.name.key, None)
+        return _scan(run, segment, following, None)
+    # A check takes the CRCs from the index files unless it is given others.
+    crcs = indexes.offsets if saved.size >= indexed_bytes else None
+    prefix, tail = _indexed_prefix(run, segment, indexes), None
+    if prefix is not None:
+        _expect(run, segment, crcs)
+        tail = _scan(run, segment, following, prefix)
+    if prefix is None or segment.damage or segment.end_offset < run.recovery_point:
+        _expect(run, segment, crcs)
+        tail = _scan(run, segment, following, None)
+    if not segment.damage:
+        segment.written_crcs = None
+    return tail
+
+
+def _indexed_prefix(run: _Recovery, segment: Segment, indexes: active_index.Indexes) -> IndexedPrefix | None:
+    """Return the part of a segment that the checkpoint describes, and that no later truncation has removed."""
+    saved, name = run.saved, segment.name
+    assert saved is not None
+    is_intact = name.sequence not in saved.damaged_segments and saved.incomplete_from is None
+    if not run.repairable or not is_intact or saved.segment != name.key:
+        return None
+    if run.checkpoint_holds:
+        return IndexedPrefix(run.recovery_point, indexes)
+    if (snapshot := run.snapshots.latest(name, run.recovery_point)) is None:
+        return None
+    return IndexedPrefix(snapshot.offset, indexes, open_transactions_in(snapshot.producers))
+
+
+def _scan(
+    run: _Recovery, segment: Segment, following: SegmentName | None, prefix: IndexedPrefix | None
+) -> DamagedRange | None:
+    """Scan a segment up to its end, its truncation or a hole; returns as `_load` does."""
+    is_closed = following is not None and not following.provisional
+    tail = _rescan(run, segment, following.base_offset if following is not None and is_closed else None, prefix)
+    if following is not None and segment.end_offset > following.base_offset:
+        # The log was truncated here.
+        tail = _rescan(run, segment, following.base_offset, prefix)
+    if not is_closed and segment.damage and run.is_unsynced_hole(segment, segment.damage[0]):
+        tail = segment.damage[0]
+        _rescan(run, segment, tail.start_offset, prefix)
     return tail
 
 
@@ -368,16 +458,18 @@ def _has_longer_index(segment: Segment, indexes: index_files.SavedIndexes | None
 def _checkpoint_in(run: _Recovery, segment: Segment) -> tuple[int, int]:
     """Return the position and the offset of the recovery point if it is in this segment, otherwise -1, -1."""
     saved, name = run.saved, segment.name
-    if saved is not None and run.checkpoint_holds and saved.segment == (name.sequence, name.revision):
+    if saved is not None and run.checkpoint_holds and saved.segment == name.key:
         return saved.position, saved.recovery_point
     return -1, -1
 
 
-def _rescan(run: _Recovery, segment: Segment, end_offset: int | None) -> DamagedRange | None:
+def _rescan(
+    run: _Recovery, segment: Segment, end_offset: int | None, prefix: IndexedPrefix | None = None
+) -> DamagedRange | None:
     file, checkpoint = segment.file, _checkpoint_in(run, segment)
     span = segment.span(run.epoch_at)._replace(end_offset=end_offset, stop=file.size, checkpoint=checkpoint)
     segment.has_side_files = False
-    return run_steps(segment.rescan(file.read, span))
+    return run_steps(segment.rescan(partial(run.progress.read, file), span, prefix))
 
 
 def _report_damage(run: _Recovery, segment: Segment) -> None:
@@ -430,16 +522,14 @@ def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> 
 
 def _rebuild(run: _Recovery, segments: list[Segment]) -> tuple[LeaderEpochs, ProducerStates]:
     """Return (epochs, producers): those of the checkpoint, updated with the batches since then."""
-    saved, point, unchecked = run.saved, run.recovery_point, {segment.base_offset: segment for segment in segments}
+    point, unchecked = run.recovery_point, {segment.base_offset: segment for segment in segments}
     while True:
         epochs = run.epochs.merged(())
         epochs.truncate_from_end(point)
         try:
-            if saved is not None and run.checkpoint_holds:
-                producers = ProducerStates.decode(saved.producers)
-            else:
-                producers = run_steps(producers_at(segments, point, run.now_ms))
-            run_steps(replay(segments, point, segments[-1].end_offset, producers, epochs, run.now_ms))
+            producers = _producers_at_recovery_point(run, segments)
+            for _ in replay(segments, point, segments[-1].end_offset, producers, epochs, run.now_ms, run.snapshots):
+                run.progress.replayed_batches += BATCHES_PER_STEP
         except SegmentDamagedError as error:
             # The replay may begin in a segment that was not read so far.
             if error.base_offset not in unchecked:
@@ -449,3 +539,12 @@ def _rebuild(run: _Recovery, segments: list[Segment]) -> tuple[LeaderEpochs, Pro
             _report_damage(run, segment)
         else:
             return epochs, producers
+
+
+def _producers_at_recovery_point(run: _Recovery, segments: list[Segment]) -> ProducerStates:
+    if run.saved is None:
+        return run_steps(producers_at(segments, run.recovery_point, run.now_ms))
+    producers = ProducerStates.decode(run.saved.producers)
+    if run.checkpoint_holds:
+        return producers
+    return run_steps(rewind_producers(segments, run.recovery_point, run.now_ms, run.snapshots, producers))

@@ -13,6 +13,7 @@ from ottla.storage.disk_reads import DiskReads
 from ottla.storage.errors import UnreadableFileError
 from ottla.storage.leader_epochs import LeaderEpochs
 from ottla.storage.producers.producer_state import ProducerStates, open_transactions_in
+from ottla.storage.producers.recent_snapshots import RecentSnapshots, replay_cost
 from ottla.storage.segment import Segment
 from ottla.storage.segment_check import DamagedRange
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps
@@ -27,10 +28,11 @@ def replay(
     producers: ProducerStates,
     epochs: LeaderEpochs | None,
     now_ms: int,
+    snapshots: RecentSnapshots | None = None,
 ) -> Steps[None]:
     """Apply the batches that begin in [start, stop). Known damage is skipped, and added to `producers.skipped`.
 
-    Raises LogDamagedError, OSError.
+    `snapshots` gets those that the appends would have taken. Raises LogDamagedError, OSError.
     """
     for segment in segments:
         if segment.end_offset <= start or segment.base_offset >= stop:
@@ -46,6 +48,8 @@ def replay(
                 next_offset = result.end_offset
             elif result.header.base_offset < stop:
                 _, header, data = result
+                if snapshots is not None:
+                    snapshots.before_append(segment.name, header.base_offset, producers, replay_cost(1, len(data)))
                 producers.update(header, header.base_offset, now_ms, marker_at(data, 0, header))
                 if epochs is not None:
                     epochs.assign(header.partition_leader_epoch, header.base_offset)
@@ -56,8 +60,28 @@ def replay(
                 break
 
 
+def rewind_producers(
+    segments: Sequence[Segment], offset: int, now_ms: int, snapshots: RecentSnapshots, later: ProducerStates
+) -> Steps[ProducerStates]:
+    """Return the producers as of `offset`, given a `later` state of the same log. This replays few batches if the
+    offset is close to the log's end.
+
+    Raises LogDamagedError, OSError.
+    """
+    for segment in reversed(segments):
+        if segment.base_offset > offset:
+            continue
+        if (snapshot := snapshots.latest(segment.name, min(offset, segment.end_offset))) is not None:
+            producers = ProducerStates.decode(snapshot.producers)
+            yield from replay(segments, snapshot.offset, offset, producers, None, now_ms)
+            return later.rewound(offset, producers)
+        if segment.base_offset < offset:
+            break
+    return (yield from producers_at(segments, offset, now_ms))
+
+
 def producers_at(segments: Sequence[Segment], offset: int, now_ms: int) -> Steps[ProducerStates]:
-    """Return the producers as of `offset`, from the latest snapshot at or before it and the batches since.
+    """Return the producers as of `offset`, from the latest segment's snapshot at or before it and the batches since.
 
     Raises LogDamagedError, OSError.
     """

@@ -21,6 +21,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.log_damage import LogDamage
 from ottla.storage.log_flush import FlushState, FlushTicket
 from ottla.storage.producers.producer_state import ProducerStates
+from ottla.storage.producers.recent_snapshots import RecentSnapshots, replay_cost
 from ottla.storage.segment import Placed, Segment
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName
@@ -60,8 +61,10 @@ class LogState:
         "offline",
         "producers",
         "purges",
+        "recovery_cost",
         "segments",
         "sequence",
+        "snapshots",
         "superseding_end",
         "truncations",
     )
@@ -82,6 +85,8 @@ class LogState:
         purged_offset: int = 0,
         superseding_end: EpochEnd = UNDEFINED,
         knows_superseding_end: bool = True,
+        snapshots: RecentSnapshots | None = None,
+        recovery_cost: int = 0,
     ) -> None:
         self.disk = files.disk
         self.folder = files.folder
@@ -111,6 +116,9 @@ class LogState:
         self.flush_state = FlushState(files, segments, synced_offset)
         self.epochs = epochs
         self.producers = producers
+        self.snapshots = snapshots or RecentSnapshots()
+        self.recovery_cost = recovery_cost
+        """The `replay_cost` of the batches that no checkpoint covers."""
         self.clock_ms = clock_ms
         """The last wall-clock time that was passed to this log."""
         self.offline: LogOfflineError | None = None
@@ -234,11 +242,14 @@ class LogState:
             active = self.roll(now_ms, gaps=gaps)
         if not active.size:
             active.created_ms = begun_ms
+        cost = replay_cost(len(placed), len(data))
+        self.snapshots.before_append(active.name, self.log_end_offset, self.producers, cost)
         try:
             active.append(data, placed)
         except OSError as error:
             raise self.failed("append to", error) from error
         active.last_append_ms = now_ms
+        self.recovery_cost += cost
         self.log_end_offset = placed[-1][2] + 1
         self._publish_offsets()
 
@@ -258,7 +269,13 @@ class LogState:
         Raises DiskFullError, LogOfflineError.
         """
         self.check_online()
-        return self._begin_segment(self.log_end_offset, now_ms, resets=False, gaps=gaps)
+        segment = self._begin_segment(self.log_end_offset, now_ms, resets=False, gaps=gaps)
+        self._snapshot_new_segment()
+        return segment
+
+    def _snapshot_new_segment(self) -> None:
+        self.active.snapshot = self.producers.encode(self.metadata_level) if len(self.producers) else None
+        self.snapshots.take(self.active.name, self.log_end_offset, self.producers)
 
     def _begin_segment(self, base_offset: int, now_ms: int, *, resets: bool, gaps: bool = False) -> Segment:
         provisional = not resets and self.flush_state.synced_offset < base_offset
@@ -268,8 +285,6 @@ class LogState:
         except OSError as error:
             raise self.failed("begin a segment of", error) from error
         self.sequence += 1
-        if not resets and len(self.producers):
-            segment.snapshot = self.producers.encode(self.metadata_level)
         self.segments.append(segment)
         return segment
 
@@ -322,7 +337,7 @@ class LogState:
         self.epochs.truncate_from_end(offset)
         self.first_dirty_offset = min(self.first_dirty_offset, offset)
         self.producers = producers
-        self.active.snapshot = producers.encode(self.metadata_level) if len(producers) else None
+        self._snapshot_new_segment()
         self.damage.note_skipped(producers.skipped)
         self._publish_offsets()
         self.forget_lost_end()
@@ -428,12 +443,17 @@ class LogState:
     def complete_producers(self, producers: ProducerStates, snapshots: Mapping[Segment, bytes]) -> None:
         """Continue with the producer states that were rebuilt after a repair, and with each segment's new snapshot."""
         self.producers = producers
+        self.snapshots.clear()
         for segment, snapshot in snapshots.items():
             segment.snapshot, segment.has_side_files = snapshot, False
         self.damage.note_complete()
         self.damage.note_skipped(producers.skipped)
 
     # Durability.
+
+    def note_checkpoint(self, covered_cost: int) -> None:
+        """Record that a checkpoint is durable. `covered_cost` was the `recovery_cost` when it was taken."""
+        self.recovery_cost -= covered_cost
 
     def begin_flush(self) -> FlushTicket:
         """Return what the next sync must cover. Raises LogOfflineError."""

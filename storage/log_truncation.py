@@ -3,17 +3,19 @@
 from typing import NamedTuple
 
 from ottla.storage.errors import READ_ERRORS
-from ottla.storage.log_replay import producers_at
+from ottla.storage.log_replay import rewind_producers
 from ottla.storage.log_state import LogState
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.work_steps import Steps, run_steps, run_steps_in_turn
 
 
 class TruncationPlan(NamedTuple):
-    """The facts that a truncation to `end` needs; valid while the log's `truncations` is unchanged."""
+    """The facts that a truncation to `end` needs; valid while the log has the same `truncations` and `source`."""
 
     end: int
     truncations: int
+    source: ProducerStates
+    """The log's producer states, which a repair may replace."""
     producers: ProducerStates
     newest: tuple[int, int]
     """The last segment's largest timestamp after the truncation, and the offset of its batch."""
@@ -36,7 +38,7 @@ def truncate_to(log: LogState, offset: int, plan: TruncationPlan | None) -> None
             # The batch that spans the log's start is removed, so nothing is left.
             log.truncate_fully_and_start_at(start, log.producers.before(start))
             return
-        if plan is None or (plan.end, plan.truncations) != (end, log.truncations):
+        if plan is None or (plan.end, plan.truncations, plan.source) != (end, log.truncations, log.producers):
             # The producer states must be known before the segment is truncated.
             plan = run_steps(_plan(log, offset))
         log.truncate(index, end, plan.newest, plan.producers)
@@ -56,8 +58,9 @@ async def plan_truncation(log: LogState, offset: int) -> TruncationPlan | None:
 
 def _plan(log: LogState, offset: int) -> Steps[TruncationPlan]:
     segment = log.segments[log.segment_index(offset)]
-    end, truncations, producers = segment.truncation_point(offset)[0], log.truncations, ProducerStates()
-    if len(log.producers):
-        producers = yield from producers_at(list(log.segments), end, log.clock_ms)
+    end, truncations, source = segment.truncation_point(offset)[0], log.truncations, log.producers
+    producers = ProducerStates()
+    if len(source):
+        producers = yield from rewind_producers(list(log.segments), end, log.clock_ms, log.snapshots, source)
     newest = yield from segment.newest_before(end)
-    return TruncationPlan(end, truncations, producers, newest)
+    return TruncationPlan(end, truncations, source, producers, newest)

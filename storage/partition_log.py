@@ -7,6 +7,7 @@ Methods that are not awaited do not wait for the disk: data goes to the page cac
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.records.batch import BatchHeader
 from ottla.records.buffer import Buffer
 from ottla.records.transactions import AbortedTransaction
@@ -22,7 +23,7 @@ from ottla.storage.log_append import AppendInfo, LeaderAppend
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_flush import FlushTicket
 from ottla.storage.log_lookup import TimestampedOffset
-from ottla.storage.log_recovery import RecoveredLog, begin, recover
+from ottla.storage.log_recovery import RecoveredLog, RecoveryProgress, begin, recover
 from ottla.storage.log_repair import LogRepair
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.lost_end import LostEnd
@@ -64,6 +65,7 @@ class PartitionLog:
         now_ms: int,
         repairable: bool = False,
         synced_offset: int = 0,
+        progress: RecoveryProgress | None = None,
     ) -> "PartitionLog":
         """Open the log in `folder`. `clean` says that the last process closed it; `now_ms` is wall-clock time.
 
@@ -75,7 +77,14 @@ class PartitionLog:
         try:
             return cls(
                 recover(
-                    disk, folder, config, clean=clean, now_ms=now_ms, repairable=repairable, synced_offset=synced_offset
+                    disk,
+                    folder,
+                    config,
+                    clean=clean,
+                    now_ms=now_ms,
+                    repairable=repairable,
+                    synced_offset=synced_offset,
+                    progress=progress or RecoveryProgress(),
                 )
             )
         except OSError as error:
@@ -400,6 +409,12 @@ class PartitionLog:
         since the last clean stop, treat it as newly appended, and make deleted records visible again.
         """
         return self._maintenance.checkpoint_is_due(now_ms)
+
+    @property
+    def recovery_cost(self) -> int:
+        """The work that a checkpoint would spare a start after a crash, as a number of small batches."""
+        state = self._state
+        return state.recovery_cost if state.metadata_level >= ACTIVE_INDEX_LEVEL else 0
 
     async def checkpoint(self) -> None:
         """Sync the log and write a checkpoint for the next start.

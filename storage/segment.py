@@ -4,6 +4,7 @@ The file is a sequence of record batches, exactly as clients fetch them. It is t
 time and transaction indexes can be rebuilt from it. A segment goes through these states:
 
 - *Active*: the last segment of its log. `append` extends the file and the indexes in memory. It does not sync.
+  The log's checkpoint saves them (`indexes/active_index.py`), and after a crash `rescan` continues from there.
 - *Closed*: the log has rolled. `save_indexes` writes the side files, and `release_indexes` frees the memory of a
   segment that nobody reads. A later read loads them again, or rebuilds them if they are missing or damaged.
 - *Truncated*: `truncate` lowers `size` in memory, and the log continues in a new segment. So the first `size` bytes of
@@ -24,7 +25,7 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from functools import partial
 from itertools import pairwise
 from struct import Struct
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from ottla.records.batch import (
     FLAGS_AT,
@@ -43,6 +44,7 @@ from ottla.storage.disk import Disk, DiskFile, ReadAt
 from ottla.storage.disk_reads import BLOCKING, DiskReads
 from ottla.storage.errors import SegmentDamagedError
 from ottla.storage.indexes import index_files
+from ottla.storage.indexes.active_index import Indexes
 from ottla.storage.indexes.index_files import SavedIndexes
 from ottla.storage.indexes.offset_index import CRC_MASK, UNKNOWN_CRC, CrcSum, OffsetIndex, summand_of
 from ottla.storage.indexes.offset_index import ENTRY_BYTES as OFFSET_ENTRY_BYTES
@@ -82,6 +84,16 @@ Placed = tuple[int, int, int, int]
 """A batch in an appended buffer: (position in it, base offset, last offset, max timestamp)."""
 
 
+class IndexedPrefix(NamedTuple):
+    """The batches before `end_offset`, which a rescan need not read because a checkpoint has their indexes."""
+
+    end_offset: int
+    indexes: Indexes
+    """They may go beyond that offset."""
+    open_transactions: Mapping[int, int] | None = None
+    """If they do, the first offsets of the transactions that are open there."""
+
+
 class Segment:
     """A data file and its state. The caller keeps track of offsets, order and durability.
 
@@ -118,6 +130,7 @@ class Segment:
         "size",
         "snapshot",
         "was_read",
+        "written_crcs",
     )
 
     def __init__(self, disk: Disk, folder: str, name: SegmentName, file: DiskFile, interval: int) -> None:
@@ -142,13 +155,15 @@ class Segment:
         self.damage: list[DamagedRange] = []
         """What the last check has found. The indexes of a damaged segment lack these batches, and stay in memory."""
         self.is_checked = False
-        """Whether a check has read all of it since it was opened or truncated."""
+        """Whether a check has read up to its end since it was opened or truncated."""
         self.fingerprint: Fingerprint | None = None
         self.index_bytes = 0
         """The size of the offset index of a segment that grows. Each append reads it, so it is no property."""
         self.crc_total = 0
         """The sum of the CRCs of the batches that the index knows; negative while that is unknown."""
         self._expected_sum: CrcSum | None = None
+        self.written_crcs: OffsetIndex | None = None
+        """The offset index that the checkpoint has for a segment that was not read yet, or is damaged."""
         self._interval = interval
         self._indexed_position = 0
         self._index: OffsetIndex | None = OffsetIndex(self.base_offset)
@@ -186,9 +201,10 @@ class Segment:
         """Whether the sums can continue with new batches: not in an index of release 0.1.0, nor right after damage."""
         return self.crc_total >= 0 and not any(self.end_offset - 1 in damaged.offsets for damaged in self.damage)
 
-    def expect(self, fingerprint: Fingerprint | None, crc_sum: CrcSum | None) -> None:
-        """Note what the checkpoint knows about a segment that was not read yet."""
+    def expect(self, fingerprint: Fingerprint | None, crc_sum: CrcSum | None, crcs: OffsetIndex | None) -> None:
+        """Note what the checkpoint knows about the segment, and forget what earlier scans have found."""
         self.fingerprint, self._expected_sum, self.crc_total = fingerprint, crc_sum, _UNKNOWN_TOTAL
+        self.written_crcs, self._index, self.damage = crcs, OffsetIndex(self.base_offset), []
 
     @property
     def unusable(self) -> list[DamagedRange]:
@@ -407,7 +423,7 @@ class Segment:
             epoch_at=epoch_at,
             fingerprint=self.fingerprint,
             # The index of a damaged segment lacks the replaced batches.
-            crc_index=self._index.copy() if self._index and not self.damage else None,
+            crc_index=self._index.copy() if self._index and not self.damage else self.written_crcs,
             crc_sum=self.crc_sum,
         )
 
@@ -476,10 +492,11 @@ class Segment:
                 end = result.header.next_offset
         return end, self.size, total
 
-    def rescan(self, read: ReadAt, span: Span) -> Steps[DamagedRange | None]:
+    def rescan(self, read: ReadAt, span: Span, prefix: IndexedPrefix | None = None) -> Steps[DamagedRange | None]:
         """Rebuild end, indexes, timestamps and `damage` from the file. Raises OSError.
 
         If the span's end offset is unknown, the segment ends with its last intact batch. Damage after it is returned.
+        Of a `prefix`, only the batches from its last index entry on are read, so `damage` may be incomplete.
         """
         self._index, self._times = OffsetIndex(self.base_offset), TimeIndex(self.base_offset)
         self._cursors.clear()
@@ -487,10 +504,13 @@ class Segment:
         self.size, self.end_offset, self._indexed_position = 0, self.base_offset, 0
         self.max_timestamp = self.max_timestamp_offset = -1
         self.index_bytes, self.crc_total, self._expected_sum = 0, 0, span.crc_sum
+        if prefix is not None:
+            self._skip_to_last_entry(prefix)
+            span = span._replace(start_offset=self.end_offset, position=self.size)
         for result in self.check(read, span):
             if isinstance(result, IntactBatch):
                 position, header, data = result
-                if header.is_transactional:
+                if header.is_transactional and (prefix is None or header.base_offset >= prefix.end_offset):
                     self._index_transaction(header, marker_at(data, 0, header))
                 self._index_batch(position, header.base_offset, header.last_offset, header.max_timestamp, data, 0)
                 self.size = position + len(data)
@@ -508,6 +528,23 @@ class Segment:
         if self._has_batches_after_damage and (yield from self.find_truncated_damage(read, self.file.size)):
             self._note_damage_after_end()
         return None
+
+    def _skip_to_last_entry(self, prefix: IndexedPrefix) -> None:
+        """Take the state from before the batch that has the prefix's last index entry.
+
+        Only that batch can have replaced the largest timestamp without an entry, and the rescan reads it next.
+        """
+        offsets, times, transactions = prefix.indexes
+        self.end_offset, self.size = offsets.floor(prefix.end_offset - 1)
+        self.crc_total = offsets.sum_until(self.size).value
+        self._index, self._times = offsets.copy(), times.copy()
+        self._truncate_indexes()
+        self.index_bytes = len(self._index) * OFFSET_ENTRY_BYTES
+        self.max_timestamp, self.max_timestamp_offset = self._times.last or (-1, -1)
+        if transactions is not None:
+            still_open = prefix.open_transactions
+            still_open = transactions.open_transactions if still_open is None else still_open
+            self._transactions, self.has_transactions = transactions.truncated(prefix.end_offset, still_open), True
 
     def find_truncated_damage(self, read: ReadAt, max_bytes: int) -> Steps[bool]:
         """Return whether damage begins within `max_bytes` after the segment's end in its file. Raises OSError."""
@@ -533,6 +570,7 @@ class Segment:
         self.max_timestamp, self.max_timestamp_offset = twin.max_timestamp, twin.max_timestamp_offset
         self._cursors.clear()
         self.has_side_files, self.is_checked = False, True
+        self.written_crcs = self.written_crcs if self.damage else None
 
     def truncate(self, offset: int, newest: tuple[int, int], open_transactions: Mapping[int, int]) -> None:
         """Truncate the segment before the batch that contains `offset`, in memory only: the file keeps its bytes.
@@ -543,9 +581,8 @@ class Segment:
         transactions = self.transactions(reads=BLOCKING)
         self.end_offset, self.size, total = self._truncated(offset)
         self.crc_total = total if self.index.has_crcs else _UNKNOWN_TOTAL
-        self.is_checked = False
+        self.is_checked = self.has_side_files = False
         if self.has_transactions:
-            self.has_side_files = False
             self._transactions = transactions.truncated(self.end_offset, open_transactions)
         is_damage_cut = any(cut.start_offset >= self.end_offset and cut.reason != NO_COPY for cut in self.damage)
         self.damage = [
@@ -555,11 +592,14 @@ class Segment:
         ]
         if is_damage_cut:
             self._note_damage_after_end()
+        self._truncate_indexes()
+        self.max_timestamp, self.max_timestamp_offset = newest
+
+    def _truncate_indexes(self) -> None:
         self.index.truncate(self.end_offset)
         self.times.truncate(self.end_offset)
         self._cursors.clear()
         self._indexed_position = self.index.floor(self.end_offset)[1]
-        self.max_timestamp, self.max_timestamp_offset = newest
 
     def newest_before(self, offset: int) -> Steps[tuple[int, int]]:
         """Return (largest timestamp, its batch's base offset) of the batches that end at or before `offset`; -1, -1 if
@@ -569,7 +609,8 @@ class Segment:
         """
         end, size = self.truncation_point(offset)
         newest = self.times.largest_before(end) or (-1, -1)
-        for count, result in enumerate(self.batches(max(newest[1], self.base_offset)), 1):
+        # The time index has the largest timestamp up to each entry of the offset index.
+        for count, result in enumerate(self.batches(self.index.floor(end - 1)[0]), 1):
             if result.position >= size:
                 break
             if not count % BATCHES_PER_STEP:
@@ -578,14 +619,17 @@ class Segment:
                 newest = result.header.max_timestamp, result.header.base_offset
         return newest
 
+    def indexes_to_save(self) -> Indexes:
+        """Return the indexes, after adding the largest timestamp to them. Raises LogDamagedError, OSError."""
+        if self.max_timestamp >= 0:
+            self.times.append(self.max_timestamp, self.max_timestamp_offset)
+        return Indexes(self.index, self.times, self.transactions(reads=BLOCKING) if self.has_transactions else None)
+
     async def save_indexes(self) -> None:
         """Write the index files, so that the next start need not scan the segment. Raises LogDamagedError, OSError."""
         if self.damage:
             return
-        if self.max_timestamp >= 0:
-            self.times.append(self.max_timestamp, self.max_timestamp_offset)
-        transactions = self.transactions(reads=BLOCKING) if self.has_transactions else None
-        indexes = SavedIndexes(self.size, self.end_offset, self.last_append_ms, self.index, self.times, transactions)
+        indexes = SavedIndexes(self.size, self.end_offset, self.last_append_ms, *self.indexes_to_save())
         await index_files.save(self.disk, self.stem, indexes._replace(crc_sum=self.crc_sum))
 
     def release_indexes(self) -> None:

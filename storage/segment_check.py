@@ -341,7 +341,8 @@ class SegmentCheck:
             return memoryview(b"")
         if at >= 0 and at + length <= len(self._chunk):
             return self._chunk[at : at + length]
-        ahead = length if position < self._unreadable_before else min(max(length, self._chunk_bytes), left)
+        reads_ahead = position >= max(self._span.position, self._unreadable_before)
+        ahead = min(max(length, self._chunk_bytes), left) if reads_ahead else length
         try:
             self._chunk, self._origin = self._read(position, ahead), position
         except OSError as error:

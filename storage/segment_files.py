@@ -8,11 +8,12 @@ from functools import partial
 from ottla.common.concurrency import cancelled_by_us
 from ottla.storage.disk import Disk, DiskFile
 from ottla.storage.disk_reserve import with_reserve
+from ottla.storage.indexes import active_index
 from ottla.storage.lost_end import LostEnd
 from ottla.storage.segment import Segment
 from ottla.storage.segment_name import SegmentName, parse
 
-SIDE_FILES = ("index", "timeindex", "crcindex", "txnindex", "snapshot")
+SIDE_FILES = ("index", "timeindex", "crcindex", "txnindex", "snapshot", active_index.SUFFIX)
 REWRITTEN_FILE = "compacted.partial"
 """The file of a segment that is being rewritten. If a crash leaves it behind, the next rewriting removes it."""
 

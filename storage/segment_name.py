@@ -18,6 +18,8 @@ from typing import NamedTuple
 
 _PATTERN = re.compile(r"(\d{20})-(\d{8,})-(\d{4,})(-reset)?(-gaps)?\.log(\.new)?")
 
+SegmentKey = tuple[int, int]
+
 
 class SegmentName(NamedTuple):
     """The content of a segment's file name."""
@@ -28,6 +30,11 @@ class SegmentName(NamedTuple):
     resets: bool = False
     gaps: bool = False
     provisional: bool = False
+
+    @property
+    def key(self) -> SegmentKey:
+        """The sequence and the revision, which no other segment of the log ever has."""
+        return self.sequence, self.revision
 
     @property
     def stem(self) -> str:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.peers.network import PeerNetwork
+from ottla.cluster.replication.checkpoint_choice import RECOVERY_COST_MAX
 from ottla.object_store.store import ObjectStore
 from ottla.storage.disk import Disk
 
@@ -21,3 +22,5 @@ class BrokerEnvironment(NamedTuple):
     counters: NodeCounters
     open_store: Callable[[str], ObjectStore] | None = None
     """Replaces real buckets and folders."""
+    recovery_cost_max: int = RECOVERY_COST_MAX
+    """The simulator lowers it, because its logs are too small to need checkpoints."""

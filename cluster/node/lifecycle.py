@@ -48,6 +48,9 @@ class Lifecycle:
                         broker.transactions.marker_sender.send_markers(),
                         broker.messaging.publish.rounds.run_rounds(),
                         broker.housekeeping.run_housekeeping(),
+                        broker.housekeeping.run_checkpoints(
+                            broker.environment.recovery_cost_max, lambda: broker.clock.is_compared
+                        ),
                         broker.repairs.run_repairs(),
                         broker.scrub.run_scrubs(),
                         broker.object_storage.run_when_needed(),

@@ -1,11 +1,13 @@
 """Opens what a node keeps on its disk, before its parts are created."""
 
+import asyncio
 from contextlib import suppress
 
 from ottla.cluster.membership import directory_id
 from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.replication import high_watermarks
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.common.concurrency import run_until_first_ends
 from ottla.common.node_log import get_logger
 from ottla.kraft import recovery
 from ottla.kraft.store import RaftStore
@@ -16,6 +18,7 @@ from ottla.storage.log_directory import LogDirectory
 log = get_logger("broker")
 
 FOLDER_ID_BYTES = 16
+PROGRESS_EVERY_S = 2.0
 
 
 async def open_storage(
@@ -33,7 +36,8 @@ async def open_storage(
     # The replicas read the file again, and report its damage.
     with suppress(UnreadableFileError):
         committed = high_watermarks.read(disk)
-    await directory.load(lambda _: LogConfig(), now_ms=wall_ms, high_watermarks=committed)
+    loading = directory.load(lambda _: LogConfig(), now_ms=wall_ms, high_watermarks=committed)
+    await run_until_first_ends(loading, _log_progress(directory))
     for folder, error in directory.failed.items():
         log.error("log cannot be opened", folder=folder, error=str(error))
     for opened in directory.logs.values():
@@ -46,3 +50,16 @@ async def open_storage(
     store = await RaftStore.open(disk, wall_ms=wall_ms, new_id=environment.rng.randbytes(FOLDER_ID_BYTES))
     store.require_hard_state()
     return directory, identity, store
+
+
+async def _log_progress(directory: LogDirectory) -> None:
+    while True:
+        await asyncio.sleep(PROGRESS_EVERY_S)
+        progress = directory.recovery
+        log.info(
+            "recovering logs",
+            folder=progress.folder,
+            opened_logs=len(directory.logs),
+            scanned_bytes=progress.scanned_bytes,
+            replayed_batches=progress.replayed_batches,
+        )

@@ -1,13 +1,14 @@
-"""Periodic retention and compaction of partition logs, a few logs at a time."""
+"""Periodic retention, compaction and checkpoints of partition logs, a few logs at a time."""
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.replication.checkpoint_choice import logs_to_checkpoint
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
@@ -20,7 +21,7 @@ from ottla.kraft.metadata_cache import Metadata
 
 log = get_logger("housekeeping")
 
-
+CHECKPOINT_ROUND_S = 1.0
 REQUESTS_MAX = 1_000_000
 """The maximum number of produce requests that a node remembers, over all partitions. They take 64 MB."""
 
@@ -93,6 +94,25 @@ class Housekeeping:
                 with self._reporting_errors(partition):
                     await self._compact(partition, now_ms)
             await asyncio.sleep(0)
+
+    async def run_checkpoints(self, recovery_cost_max: int, is_clock_compared: Callable[[], bool]) -> None:
+        """Take checkpoints of the busiest logs whenever a start would have too much to read, until cancelled."""
+        while True:
+            await asyncio.sleep(CHECKPOINT_ROUND_S)
+            # After a crash, the start has dated the last records by a clock that may be wrong.
+            if not is_clock_compared():
+                continue
+            costs = {
+                partition: cost
+                for partition in self._replicas.partitions.values()
+                if (cost := partition.log.recovery_cost) and partition.offline is None
+            }
+            for partition in logs_to_checkpoint(costs, recovery_cost_max):
+                if self._is_online(partition):
+                    with self._reporting_errors(partition):
+                        # This closes a segment with gaps, which a start would have to read as a whole.
+                        partition.log.roll_if_due(self.read_clock()[0])
+                        await partition.log.checkpoint()
 
     def read_clock(self) -> tuple[int, bool]:
         """Return the wall clock, and whether it is reliable enough to delete records by age."""

@@ -39,7 +39,7 @@ ROUTES_LEVEL = 5
 """All nodes can relay Raft messages and control requests, also along a route of several nodes."""
 GIVEN_SIZES_LEVEL = 6
 """All nodes cap a stored max.message.bytes or message.max.bytes, so a larger value is stored as it was given."""
-LATEST_METADATA_LEVEL = 6
+LATEST_METADATA_LEVEL = 7
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)

@@ -329,6 +329,8 @@ class SimulatorOptions(_Section, frozen=True):
     """How long a node that shuts down waits until the cluster can spare it."""
     cold_reads: bool = False
     """Files leave the page cache again and again."""
+    frequent_checkpoints: bool = False
+    """Each log with new records gets a checkpoint every second, and a power cut waits for one."""
     flaky_store: bool = False
     """The object store is slow, loses requests, and has outages."""
     damaging_store: bool = False

@@ -11,6 +11,8 @@ from ottla.errors import ErrorCode, OttlaError
 
 LEVEL_OF_0_1_0 = 2
 """The highest metadata level of release 0.1.0. Up to it, any node may run that release, or return to it."""
+ACTIVE_INDEX_LEVEL = 7
+"""The first level at which a log's checkpoint has the indexes of its active segment, and recent producer snapshots."""
 
 
 class UnknownFormatError(OttlaError):
@@ -42,7 +44,7 @@ def unknown_format(label: str, what: str) -> UnknownFormatError:
     return UnknownFormatError(f"{label} has {what}, which this release of Ottla does not know: run a newer release")
 
 
-LOG_CHECKPOINT = Format("log checkpoint")
+LOG_CHECKPOINT = Format("log checkpoint", (1, ACTIVE_INDEX_LEVEL))
 PRODUCER_STATE = Format("producer state", (1, 3))
 HIGH_WATERMARKS = Format("high watermark file")
 APPLIED_METADATA = Format("metadata position file")

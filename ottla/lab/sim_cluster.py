@@ -12,6 +12,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.peers.links import Links
+from ottla.cluster.replication.checkpoint_choice import RECOVERY_COST_MAX
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
@@ -112,7 +113,9 @@ class SimNode:
         advertised = {"PEER": Endpoint("PEER", host, int(port))} | ({KAFKA: self.kafka} if cluster.has_kafka else {})
         disk, clock = cluster.hardware(self, process_disk)
         open_store = partial(cluster.stores.open_store, self.node_id)
-        environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters(), open_store)
+        environment = BrokerEnvironment(
+            disk, network, rng, clock, NodeCounters(), open_store, cluster.recovery_cost_max
+        )
         self.broker = await Broker.open(config, environment, advertised)
         cluster.on_opened.run(self.broker)
         self.life = Lifecycle(self.broker)
@@ -208,6 +211,8 @@ class SimCluster(Nodes):
     """Whether the nodes have Kafka listeners."""
     yield_chance = 0.0
     """How often long work of the nodes yields to the event loop where it may, from 0 to 1."""
+    recovery_cost_max = RECOVERY_COST_MAX
+    """A node takes checkpoints when its logs have appended more batches than this since their last ones."""
 
     def __init__(self, seed: int, nodes: int = 3, *, lag_time_max_ms: int | None = None, **settings: Any) -> None:
         self.seed = seed

@@ -235,6 +235,11 @@ class ProducerStates:
         self._requests.forget_beyond(limit)
 
     @property
+    def count(self) -> int:
+        """The number of producers, without requests."""
+        return len(self._entries)
+
+    @property
     def requests(self) -> int:
         """The number of requests in memory."""
         return len(self._requests)
@@ -260,6 +265,19 @@ class ProducerStates:
                 copy._entries[producer_id] = ProducerEntry(entry.epoch, batches, entry.last_append_ms, marker)
         copy._requests = self._requests.before(offset)
         return copy
+
+    def without_requests(self) -> "ProducerStates":
+        """Return a view of the producers and their transactions. It shares them with this object."""
+        view = ProducerStates()
+        view._entries, view.transactions = self._entries, self.transactions
+        return view
+
+    def rewound(self, offset: int, producers: "ProducerStates") -> "ProducerStates":
+        """Return the state as of an earlier offset: `producers` as they were there, and the requests before it."""
+        state = ProducerStates()
+        state._entries, state._requests = dict(producers), self._requests.before(offset)
+        state.transactions, state.skipped = producers.transactions, producers.skipped
+        return state
 
     def fork(self, producer_ids: set[int]) -> "ProducerStates":
         """Return a copy of these producers, on which several batches can be tried."""

@@ -147,9 +147,11 @@ class RequestTable:
                 copy._blocks.append(block)
             elif block.first_offset < offset:
                 spanning += list(block)
-        for request, entry in (*spanning, *self._newest.items()):
-            if entry.last_offset < offset:
-                copy.add(request, entry)
+        entries = (*spanning, *self._newest.items())
+        copy._newest = {request: entry for request, entry in entries if entry.last_offset < offset}
+        copy._since_ms = self._since_ms
+        if spanning and copy._newest:
+            copy._end_block()
         return copy
 
     def expire(self, now_ms: int) -> int:

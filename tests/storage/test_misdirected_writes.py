@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 from msgspec.structs import replace
 
+from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import CRC_AT
 from ottla.storage import log_checkpoint
@@ -461,6 +462,7 @@ async def test_batches_that_follow_those_of_the_first_release_have_sums() -> Non
 async def test_stale_sums_and_indexes_cause_no_alarm(seed: int) -> None:
     """All batches have the same size, so that new ones take the positions of those that were truncated or lost."""
     rng, config = random.Random(seed), LogConfig(index_interval_bytes=3 * SIZE, segment_bytes=20 * SIZE)
+    config = replace(config, metadata_level=rng.choice((ACTIVE_INDEX_LEVEL - 1, ACTIVE_INDEX_LEVEL)))
     log, synced = PartitionLog.create(SimDisk(rng), "t-0", config, now_ms=NOW_MS), 0
     await flush(log)
     for _ in range(60):

@@ -4,7 +4,9 @@ import random
 from typing import NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
+from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
 from ottla.records.batch import iter_headers
@@ -41,7 +43,8 @@ class Entry(NamedTuple):
 class Model:
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
-        self.log = new_log()
+        self.config = replace(CONFIG, metadata_level=self.rng.choice((ACTIVE_INDEX_LEVEL - 1, ACTIVE_INDEX_LEVEL)))
+        self.log = new_log(self.config)
         self.entries: list[Entry] = []
         self.committed_end = 0
         """Compaction has seen this high watermark, so nothing below it is truncated."""
@@ -73,7 +76,7 @@ class Model:
         elif action == "restart":
             await self._restart()
         elif action == "copy":
-            self.log = new_log()
+            self.log = new_log(self.config)
             self.log.truncate_fully_and_start_at(log.local_start_offset, log.producers_before(log.local_start_offset))
             for _, batches in reads(log, log.log_end_offset):
                 self.log.append_as_follower(batches)
@@ -90,7 +93,9 @@ class Model:
         for name in disk.list("t-0"):
             if name.endswith(("index", "snapshot")) and self.rng.random() < 0.2:
                 await disk.remove(f"t-0/{name}")
-        self.log = PartitionLog.open(disk, "t-0", CONFIG, clean=clean, now_ms=NOW_MS)
+        self.log = PartitionLog.open(disk, "t-0", self.config, clean=clean, now_ms=NOW_MS, repairable=True)
+        assert not self.log.is_damaged
+        assert not self.log.lost_end
 
     def check(self) -> None:
         pending: dict[int, dict[int, bytes]] = {-1: {}}

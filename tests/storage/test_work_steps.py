@@ -89,6 +89,8 @@ def test_a_lookup_restarts_when_its_segments_are_truncated_or_deleted(log: Parti
 
 def test_before_cut_returns_the_producer_state_for_the_truncation(log: PartitionLog) -> None:
     turns: list[int] = []
+    # As after a start below metadata level 7. The whole segment is then replayed.
+    state_of(log).snapshots.clear()
     known = run(_among_others(log.plan_truncation(BATCHES - 10), turns.append))
     assert known is not None
     assert len(turns) >= STEPS - 1

@@ -47,7 +47,7 @@ def read_committed(log: PartitionLog, max_bytes: int = 1 << 20) -> dict[int, byt
     for offset, batches in reads(log, log.last_stable_offset(log.log_end_offset), max_bytes):
         aborted = log.aborted_transactions(offset, end_offset(batches), reads=BLOCKING)
         assert aborted == sorted(aborted, key=lambda transaction: transaction.first_offset)
-        remaining = AbortedBatches(aborted).removed_from(batches, 100)
+        remaining = AbortedBatches(aborted).removed_from(batches, len(batches))
         assert end_offset(remaining) == end_offset(batches)
         keys |= {record.offset: record.key for record in decode_batches(remaining)}
     return keys

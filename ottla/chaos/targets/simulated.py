@@ -1,7 +1,9 @@
 """A cluster of real brokers in virtual time, on the simulated network and disks of `ottla.lab`."""
 
 import asyncio
+import random
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import cast
 
 import msgspec
@@ -21,6 +23,7 @@ from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.object_storage.messages import OBJECT_STORAGE
+from ottla.cluster.replication.housekeeping import CHECKPOINT_ROUND_S
 from ottla.cluster.services.producer_transaction import VERIFY
 from ottla.cluster.services.shares.messages import LOAD_SHARE_PARTITION, SHARE_STATE
 from ottla.cluster.services.transactions.markers import WRITE_MARKERS
@@ -35,11 +38,14 @@ from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
 from ottla.kraft.store import RaftStore
+from ottla.lab.disk import SimDisk
 from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.nodes import Action
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, SimNode, StillRunningError
+from ottla.storage import log_checkpoint
 from ottla.storage.disk import Disk
+from ottla.storage.indexes import active_index
 
 log = get_logger("simulator")
 
@@ -61,6 +67,8 @@ class _ImpairedCluster(SimCluster):
         self.network.links = self.impairments = Impairments(self.stream("impairments"))
         self.options = scenario.simulator or SimulatorOptions()
         self.yield_chance = self.options.yield_chance
+        if self.options.frequent_checkpoints:
+            self.recovery_cost_max = 0
         self._host_of = {node: host[0] for host in scenario.hosts for node in host}
         for node in self.nodes:
             node.voters = tuple(host[0] for host in scenario.hosts)
@@ -89,6 +97,23 @@ class _ImpairedCluster(SimCluster):
         impaired = ImpairedDisk(disk, node.node_id, self.impairments)
         impaired.on_failed_sync.add(node.disk.failed_syncs.add)
         return cast("Disk", impaired), ImpairedClock(node, node.node_id, self.impairments)
+
+
+async def _until_checkpoint(disk: SimDisk, rng: random.Random) -> None:
+    """Wait until the disk begins to write a file of a log's checkpoint. An idle node writes none."""
+    has_begun = asyncio.Event()
+
+    def on_step(step: str) -> None:
+        if (log_checkpoint.FILE_NAME in step or active_index.SUFFIX in step) and rng.random() < 0.5:
+            has_begun.set()
+
+    disk.on_step = on_step
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CHECKPOINT_ROUND_S):
+                await has_begun.wait()
+    finally:
+        disk.on_step = None
 
 
 class SimulatedTarget:
@@ -134,6 +159,9 @@ class SimulatedTarget:
         match action:
             case "stop":
                 await machine.leave(self.cluster.options.safe_stop_seconds)
+            case "power-cut" if self.cluster.options.frequent_checkpoints and machine.alive:
+                await _until_checkpoint(machine.disk, self.cluster.stream(f"power cut {node} {machine.lives}"))
+                await self.cluster.perform(action, node)
             case "move":
                 host, port = machine.address.split(":")
                 machine.address = f"{host}:{int(port) + 1}"

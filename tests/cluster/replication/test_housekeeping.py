@@ -7,9 +7,11 @@ from typing import Any
 import pytest
 
 from ottla.cluster.replication import housekeeping
-from ottla.cluster.replication.housekeeping import Housekeeping
+from ottla.cluster.replication.checkpoint_choice import CHECKPOINTS_PER_ROUND_MAX, logs_to_checkpoint
+from ottla.cluster.replication.housekeeping import CHECKPOINT_ROUND_S, Housekeeping
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.settings.dynamic_config import DynamicConfig
+from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
 from ottla.records.stream import decode_batches
@@ -162,6 +164,33 @@ async def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -
     await going.log.close(clean=False)
     await tidying
     assert values(staying) == [b"6", b"7", b"8", b"9"]
+
+
+@pytest.mark.parametrize("busy_logs", [1, 30])
+@pytest.mark.virtual_time
+async def test_the_work_of_a_start_is_bounded_across_all_partitions(busy_logs: int) -> None:
+    partitions, is_clock_compared = [replica(1, index) for index in range(busy_logs)], False
+    for partition in partitions:
+        partition.log.reconfigure(LogConfig(metadata_level=ACTIVE_INDEX_LEVEL))
+    harness, _ = keeper(*partitions)
+    running = asyncio.get_running_loop().create_task(harness.run_checkpoints(100, lambda: is_clock_compared))
+    await asyncio.sleep(CHECKPOINT_ROUND_S / 2)
+    costs = []
+    for round_number in range(10):
+        for number in range(60):
+            partitions[number % busy_logs].log.append_as_leader(batch(b"x"), 0, NOW_MS)
+        is_clock_compared = round_number >= 3
+        await asyncio.sleep(CHECKPOINT_ROUND_S)
+        costs.append(sum(partition.log.recovery_cost for partition in partitions))
+    running.cancel()
+    assert costs[:3] == [60, 120, 180]
+    assert 0 < max(costs[3:]) <= 100
+
+
+def test_checkpoints_are_as_few_as_possible() -> None:
+    assert logs_to_checkpoint({"a": 10, "b": 60, "c": 30}, 100) == []
+    assert logs_to_checkpoint({"a": 10, "b": 60, "c": 50}, 20) == ["b", "c"]
+    assert len(logs_to_checkpoint(dict.fromkeys(range(1000), 1), 0)) == CHECKPOINTS_PER_ROUND_MAX
 
 
 def test_request_ids_are_bounded_across_all_partitions(monkeypatch: pytest.MonkeyPatch) -> None:

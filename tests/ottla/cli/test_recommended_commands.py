@@ -53,7 +53,7 @@ COMMANDS = {
     "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
     "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
     "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
-    "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 6", OPERATIONS),
+    "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 7", OPERATIONS),
     "ottla cluster rebalance": Recommended(
         "ottla cluster rebalance",
         "tests/simulation/test_hosts.py::test_raising_the_level_reveals_shared_hosts_and_a_rebalance_separates_them",
