@@ -10,9 +10,10 @@ Both lie past the recovery point, and a hole also past the offset that the calle
 damage. A log that is not *repairable*, such as the metadata log, is then refused and left unchanged. A repairable one
 opens with its intact batches: damage between them becomes a damaged range, and damage after the last one a lost end.
 
-A repairable log is not read from the start of its active segment. The checkpoint has that segment's indexes, so the
-scan begins at the last entry before the recovery point. Reads and the scrub find damage in the earlier bytes, as in a
-closed segment. If the scan finds damage, or ends before the recovery point, the whole segment is scanned after all.
+If the checkpoint has the indexes of the active segment, the scan begins at their last entry before the recovery point.
+Reads and the scrub find damage in the earlier bytes, as in a closed segment. If the scan finds damage, or ends before
+the recovery point, the whole segment is scanned after all. The metadata log has no metadata level, and so never saves
+these indexes: each start checks all of its active segment.
 """
 
 from collections.abc import Sequence
@@ -406,7 +407,7 @@ def _indexed_prefix(run: _Recovery, segment: Segment, indexes: active_index.Inde
     saved, name = run.saved, segment.name
     assert saved is not None
     is_intact = name.sequence not in saved.damaged_segments and saved.incomplete_from is None
-    if not run.repairable or not is_intact or saved.segment != name.key:
+    if not is_intact or saved.segment != name.key:
         return None
     if run.checkpoint_holds:
         return IndexedPrefix(run.recovery_point, indexes)

@@ -214,11 +214,14 @@ async def test_each_start_finds_the_replaced_batches_that_the_first_has_found() 
         await log.checkpoint()
 
 
-async def test_a_log_that_no_replica_repairs_is_checked_from_its_start() -> None:
-    log = await checkpointed(200)
+async def test_a_log_without_a_metadata_level_is_checked_from_its_start() -> None:
+    """The metadata log is such a log."""
+    config = replace(CONFIG, metadata_level=0)
+    log = log_of(200, config)
+    await log.checkpoint()
     disk_of(log).flip_bit(log.segments[0].path, SIZE - 1)
     with pytest.raises(OttlaError, match="offsets 0 to 0 are lost"):
-        PartitionLog.open(log.disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)
+        PartitionLog.open(log.disk, "t-0", config, clean=False, now_ms=NOW_MS)
 
 
 @pytest.mark.parametrize("fault", ["removed", "damaged", "removed while the node runs"])
