@@ -9,6 +9,13 @@ from functools import cache
 from ottla.common.fsync import sync_file, sync_folder
 
 _SYNCFS_REPORTS_ERRORS_SINCE = (5, 8)
+_SYNCFS_FILE_SYSTEMS = {0xEF53: "ext4", 0x58465342: "XFS", 0x9123683E: "Btrfs", 0x01021994: "tmpfs"}
+"""The file systems on which `syncfs` is known to do as much as an fsync of every file, by their type in statfs(2).
+
+FUSE does not pass the call on to its daemon. overlayfs does not report the write errors of the file system below it.
+"""
+_STATFS_WORDS = 32
+"""More than the size of `struct statfs`, which begins with the type."""
 WRITE_AND_WAIT = 7
 """All three flags of sync_file_range(2)."""
 
@@ -22,10 +29,13 @@ def _libc() -> ctypes.CDLL | None:
         return None
 
 
-def have_syncfs() -> bool:
-    """Return whether `syncfs` exists and reports write errors, as Linux does since 5.8."""
-    system = os.uname()
-    if system.sysname != "Linux" or _libc() is None:
+def is_syncfs_reliable(fd: int) -> bool:
+    """Return whether `syncfs` is known to make the file system of `fd` durable, and to report write errors."""
+    system, library = os.uname(), _libc()
+    if system.sysname != "Linux" or library is None:
+        return False
+    statfs = (ctypes.c_ulong * _STATFS_WORDS)()
+    if library.fstatfs(fd, statfs) or statfs[0] not in _SYNCFS_FILE_SYSTEMS:
         return False
     digits = system.release.replace("-", ".").split(".")[:2]
     if not all(digit.isdigit() for digit in digits):
@@ -36,7 +46,7 @@ def have_syncfs() -> bool:
 def sync_file_system(fd: int) -> None:
     """Sync the whole file system that `fd` is on. Raises OSError."""
     library = _libc()
-    assert library is not None, "have_syncfs was not called"
+    assert library is not None, "is_syncfs_reliable was not called"
     if library.syncfs(fd):
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), "syncfs")

@@ -23,7 +23,7 @@ from ottla.storage.background import BackgroundThread
 from ottla.storage.disk import DISK_FULL_ERRNOS, NO_DESCRIPTORS, DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError, write_permission_advice
 from ottla.storage.file_removal import remove_path
-from ottla.storage.file_sync import have_syncfs, sync_data, sync_file_system, sync_path, write_data
+from ottla.storage.file_sync import is_syncfs_reliable, sync_data, sync_file_system, sync_path, write_data
 from ottla.storage.sync_threads import SyncThreads
 from ottla.storage.work_steps import Steps
 
@@ -48,12 +48,14 @@ _new_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_s
 class RealFile:
     """An open file; its descriptor stays open while a thread uses it."""
 
-    __slots__ = ("_closing", "_fd", "_no_wait", "_path", "_pins", "_size")
+    __slots__ = ("_closing", "_fd", "_no_wait", "_path", "_pins", "_size", "device")
 
     def __init__(self, path: str, fd: int) -> None:
         self._path = path
         self._fd = fd
-        self._size = os.fstat(fd).st_size
+        status = os.fstat(fd)
+        self._size = status.st_size
+        self.device = status.st_dev
         self._no_wait = NO_WAIT
         self._pins = 0
         self._closing = False
@@ -215,7 +217,8 @@ class RealDisk:
         self._change_numbers = count()
         self._names_synced: dict[str, int] = {}
         self._temporary = count()
-        self._syncfs = have_syncfs()
+        self._syncfs = is_syncfs_reliable(self._root_fd)
+        self._device = os.fstat(self._root_fd).st_dev
         self._syncfs_error: OSError | None = None
 
     def close(self) -> None:
@@ -285,8 +288,10 @@ class RealDisk:
             if fd is not None:
                 pinned.append((file, fd))
             folders |= self._dirty_folders(file.path)
+        # A folder may be a link to another file system, or a mount point.
+        may_use_syncfs = self._syncfs and all(file.device == self._device for file, _ in pinned)
         try:
-            await self._sync_all([fd for _, fd in pinned], sorted(folders))
+            await self._sync_all([fd for _, fd in pinned], sorted(folders), may_use_syncfs=may_use_syncfs)
         finally:
             for file, _ in pinned:
                 file.unpin()
@@ -329,8 +334,8 @@ class RealDisk:
                 dirty[path] = self._name_changes[path]
         return dirty
 
-    async def _sync_all(self, fds: Sequence[int], folders: Sequence[str]) -> None:
-        if len(fds) + len(folders) >= SYNCFS_FROM_FILES and self._syncfs:
+    async def _sync_all(self, fds: Sequence[int], folders: Sequence[str], *, may_use_syncfs: bool) -> None:
+        if len(fds) + len(folders) >= SYNCFS_FROM_FILES and may_use_syncfs:
             await self._sync_file_system()
             return
         await self._sync_threads.run_jobs([partial(sync_data, fd) for fd in fds])
@@ -339,7 +344,7 @@ class RealDisk:
         try:
             await self._sync_threads.run_jobs([partial(sync_path, self._full(name)) for name in folders])
         except OSError as error:
-            if error.errno not in NO_DESCRIPTORS or not self._syncfs:
+            if error.errno not in NO_DESCRIPTORS or not may_use_syncfs:
                 raise
             # Syncing a folder needs a new descriptor, but the root is already open.
             await self._sync_file_system()
@@ -377,7 +382,7 @@ class RealDisk:
     async def sync_folder(self, path: str) -> None:
         """Make the names in a folder durable. Raises OSError."""
         folders = self._dirty_folders(f"{path}/")
-        await self._sync_all([], sorted(folders | {path: 0}))
+        await self._sync_all([], sorted(folders | {path: 0}), may_use_syncfs=self._syncfs)
         self._note_synced(folders)
 
     async def write_atomic(self, path: str, data: Buffer) -> None:
@@ -469,7 +474,8 @@ def _allocate(fd: int, size: int) -> None:
         try:
             os.posix_fallocate(fd, 0, size)
         except OSError as error:
-            if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
+            # Without fallocate, glibc would write zeros, but refuses with EBADF because of O_APPEND.
+            if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL, errno.EBADF):
                 raise
     # Zeros would occupy nothing on a file system that compresses.
     while (missing := size - os.fstat(fd).st_size) > 0:

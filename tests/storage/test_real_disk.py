@@ -243,6 +243,52 @@ def test_many_files_are_synced_with_one_call(tmp_path: Path, syncfs: bool, monke
     disk.close()
 
 
+@pytest.fixture
+def syncs(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Record the system calls that sync, on a version of Linux whose syncfs reports errors."""
+    calls = Mock()
+    for name in ("sync_file_system", "sync_data", "sync_path"):
+        monkeypatch.setattr(real_disk, name, getattr(calls, name))
+    monkeypatch.setattr(file_sync, "_SYNCFS_REPORTS_ERRORS_SINCE", (0, 0))
+    return calls
+
+
+@pytest.mark.needs("linux")
+def test_syncfs_is_not_used_on_an_unknown_file_system(syncs: Mock) -> None:
+    """FUSE, for example, reports success without passing the call on."""
+    disk = RealDisk("/proc/self/fdinfo")
+    run(disk.sync_folder("/".join("a" * real_disk.SYNCFS_FROM_FILES)))
+    assert {call[0] for call in syncs.mock_calls} == {"sync_path"}
+    syncs.sync_path.side_effect = OSError(errno.EMFILE, "Too many open files")
+    with pytest.raises(OSError, match="Too many open files"):
+        run(disk.sync_folder(""))
+    disk.close()
+
+
+@pytest.mark.needs("linux")
+def test_syncfs_is_not_used_for_a_file_on_another_file_system(tmp_path: Path, syncs: Mock) -> None:
+    (tmp_path / "link").symlink_to("/proc/self/comm")
+    disk = RealDisk(tmp_path)
+    disk._syncfs = True
+    files = [disk.open(f"f{number}", create=True) for number in range(20)]
+    run(disk.sync([*files, disk.open("link")]))
+    assert [call[0] for call in syncs.mock_calls] == ["sync_data"] * 21 + ["sync_path"]
+    disk.close()
+
+
+@pytest.mark.needs("linux")
+@pytest.mark.parametrize("code", [errno.EOPNOTSUPP, errno.EBADF])
+def test_the_reserve_file_is_written_on_a_file_system_without_fallocate(
+    tmp_path: Path, code: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "posix_fallocate", Mock(side_effect=OSError(code, os.strerror(code))))
+    disk = RealDisk(tmp_path)
+    for size in (1000, 5000):
+        disk.set_reserve(size)
+        assert disk.reserved_bytes() == size
+    disk.close()
+
+
 @pytest.mark.needs("linux")
 def test_write_out_reports_errors(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
