@@ -14,7 +14,7 @@ A log that can't be read stays unchanged and is listed in `failed`: nothing is d
 
 import asyncio
 import re
-from collections.abc import AsyncIterable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import count
 from typing import NamedTuple
@@ -307,18 +307,38 @@ class LogDirectory:
         return _PendingLog(key, log, file)
 
     async def delete_log(self, topic_id: str, partition: int) -> None:
-        """Close a log at once and remove its files in the background. No error if there is none.
-
-        Raises LogOfflineError.
-        """
+        """Delete one log as `delete_logs` does. Raises LogOfflineError."""
         key = LogKey(topic_id, partition)
-        log = self.logs.get(key)
-        if log is None:
-            return
-        self._forget(key)
-        await log.close(clean=False)
-        if not self.is_removed(log.folder):
-            await self.delete_folder(log.folder, key)
+        if error := (await self.delete_logs([key])).get(key):
+            raise error
+
+    async def delete_logs(self, keys: Iterable[LogKey]) -> dict[LogKey, OttlaError]:
+        """Close logs and rename their folders durably, with one sync. Their files are then removed in the background.
+
+        Skips logs that do not exist. Returns the errors of those that could not be deleted.
+        """
+        errors: dict[LogKey, OttlaError] = {}
+        renamed: dict[LogKey, str] = {}
+        for key in keys:
+            if (log := self.logs.get(key)) is None:
+                continue
+            self._forget(key)
+            await log.close(clean=False)
+            target = self._free_name(log.folder, key, DELETED_SUFFIX)
+            try:
+                self._start_rename(log.folder, target)
+                renamed[key] = target
+            except OSError as error:
+                if not self.is_removed(log.folder):
+                    errors[key] = self._rename_failed(log.folder, error)
+        try:
+            if renamed:
+                await self.disk.sync_folder("")
+        except OSError as error:
+            return errors | {key: self._rename_failed(folder, error) for key, folder in renamed.items()}
+        for folder in renamed.values():
+            self._remove_later(folder)
+        return errors
 
     def is_removed(self, folder: str) -> bool:
         """Return whether another program has removed a log's folder. False if the data directory itself has failed."""
@@ -393,14 +413,21 @@ class LogDirectory:
 
     async def _rename(self, folder: str, target: str) -> str:
         try:
-            with_reserve(self.disk, partial(self.disk.rename, folder, target))
-            self.failed.pop(folder, None)
+            self._start_rename(folder, target)
             folder = target
             await self.disk.sync_folder("")
         except OSError as error:
-            self.failed[folder] = LogOfflineError(f"{folder} could not be renamed: {error}")
-            raise self.failed[folder] from error
+            raise self._rename_failed(folder, error) from error
         return target
+
+    def _start_rename(self, folder: str, target: str) -> None:
+        """Rename a folder. That is durable only after a sync of the data directory. Raises OSError."""
+        with_reserve(self.disk, partial(self.disk.rename, folder, target))
+        self.failed.pop(folder, None)
+
+    def _rename_failed(self, folder: str, error: OSError) -> OttlaError:
+        self.failed[folder] = LogOfflineError(f"{folder} could not be renamed: {error}")
+        return self.failed[folder]
 
     def _free_name(self, folder: str, key: LogKey, suffix: str) -> str:
         """Return an unused name. It has a number because long names are truncated, and because a replica may be

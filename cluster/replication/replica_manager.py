@@ -55,7 +55,7 @@ from ottla.storage.disk import shortage
 from ottla.storage.errors import LogOfflineError
 from ottla.storage.group_commit import GroupCommit
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_directory import DELETED_SUFFIX, LogDirectory, LogIdentity
+from ottla.storage.log_directory import DELETED_SUFFIX, LogDirectory, LogIdentity, LogKey
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.replaced_logs import ReplacedLogs
 from ottla.storage.stray_logs import StrayLogs
@@ -300,20 +300,20 @@ class ReplicaManager:
 
     async def delete(self, leaving: Mapping[TopicIdPartition, str]) -> None:
         """Remove replicas and their data. `leaving` maps each to the reason."""
+        deleted: dict[LogKey, tuple[str, str]] = {}
         for identity, reason in leaving.items():
             self.retire(identity)
             self._failed_creations.pop(identity, None)
-            topic_id, number = str(identity.topic_id), identity.partition
-            opened = self._directory.get(topic_id, number)
-            if opened is None:
-                continue
-            try:
-                await self._directory.delete_log(topic_id, number)
-            except OttlaError as error:
-                log.error("replica data could not be deleted", folder=opened.folder, error=str(error))
+            key = LogKey(str(identity.topic_id), identity.partition)
+            if (opened := self._directory.get(*key)) is not None:
+                deleted[key] = opened.folder, reason
+        errors = await self._directory.delete_logs(deleted)
+        for key, (folder, reason) in deleted.items():
+            if key in errors:
+                log.error("replica data could not be deleted", folder=folder, error=str(errors[key]))
             else:
                 self._limited_log.write(
-                    logging.INFO, "replica removed", folder=opened.folder, topic_id=topic_id, reason=reason
+                    logging.INFO, "replica removed", folder=folder, topic_id=key.topic_id, reason=reason
                 )
 
     async def set_aside(self, leaving: Mapping[TopicIdPartition, str]) -> None:

@@ -132,6 +132,22 @@ def test_deleted_logs_are_removed_in_the_background_also_after_a_restart(disk: S
     run(story())
 
 
+def test_no_file_of_a_deleted_log_is_removed_if_the_renames_cannot_be_synced(disk: SimDisk) -> None:
+    def fail_folder_syncs(step: str) -> None:
+        if step.startswith("sync_folder"):
+            raise OSError(errno.EIO, "Input/output error")
+
+    async def story() -> None:
+        directory = await loaded(disk)
+        await directory.create_logs([(LogIdentity("t", OLD, number), CONFIG) for number in range(3)], now_ms=0)
+        keys, disk.on_step = list(directory.logs), fail_folder_syncs
+        assert list(await directory.delete_logs(keys)) == keys
+        assert len(directory.failed) == 3
+        assert not directory._removals
+
+    run(story())
+
+
 @pytest.mark.parametrize("name", ["t", "t" * 249])
 def test_deleted_logs_get_unique_directory_names(disk: SimDisk, name: str) -> None:
     """Deletes two partitions of a topic, then one of them again after recreating it. Names may have 255 characters."""

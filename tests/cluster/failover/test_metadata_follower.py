@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from uuid import UUID
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.cluster.failover.metadata_follower import RETRY_MISSING_S, MetadataFollower
 from ottla.cluster.replication import applied_metadata
@@ -155,6 +156,23 @@ def test_a_log_deleted_while_the_node_was_down_is_removed() -> None:
     run(before, on)
     run(kept, on)
     run(after, on)
+
+
+def test_the_logs_of_a_deleted_topic_are_renamed_with_one_sync_before_anything_else_is_written() -> None:
+    on, steps = disk(), list[str]()
+    topic = TopicImage("t", TOPIC_ID, dict.fromkeys(range(20), led_by(1, 1)))
+
+    async def work(follower: MetadataFollower, harness: Harness) -> None:
+        deleted = image(None, offset=2, term_id=b"a")
+        created = replace(deleted, offset=1, topics_by_id={TOPIC_ID: topic}, topics_by_name={"t": topic})
+        follower.metadata_changed(EMPTY_IMAGE, created)
+        await until(lambda: len(list(harness.manager.led())) == 20, 1.0, "the roles")
+        on.on_step = steps.append
+        follower.metadata_changed(created, deleted)
+        await until(lambda: not any(name.startswith("t-") for name in on.list("")), 5.0, "the removal")
+        assert [step for step in steps if step.startswith("sync_folder")] == steps[:1]
+
+    run(work, on)
 
 
 @pytest.mark.parametrize("busy", ["making logs", "idle"])
