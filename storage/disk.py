@@ -166,13 +166,18 @@ DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 NO_DESCRIPTORS = (errno.EMFILE, errno.ENFILE)
 
 
+class NoInodesError(OSError):
+    """An ENOSPC from a file system that has free space, but cannot create any more files."""
+
+
 def shortage(doing: str, error: OSError) -> DiskFullError | None:
     """Return the error to raise for a temporary shortage of disk space or file descriptors; None for any other error.
 
     Such a shortage does not damage a log. `doing` says what failed, as in "write x".
     """
     if error.errno in DISK_FULL_ERRNOS:
-        return DiskFullError(f"could not {doing}: {error.strerror}; free some space, no data was lost")
+        solution = "delete files or topics, or enlarge it" if isinstance(error, NoInodesError) else "free some space"
+        return DiskFullError(f"could not {doing}: {error.strerror}; {solution}, no data was lost")
     if error.errno == errno.EMFILE:
         # Not at the top, because commands that read log files also run on Windows.
         import resource

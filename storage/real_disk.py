@@ -8,9 +8,9 @@ import mmap
 import os
 import sys
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -20,7 +20,7 @@ from ottla.common.concurrency import run_uncancelled, wait_for_futures
 from ottla.common.fsync import sync_file
 from ottla.records.buffer import Buffer
 from ottla.storage.background import BackgroundThread
-from ottla.storage.disk import DISK_FULL_ERRNOS, NO_DESCRIPTORS, DiskFile, DiskLock
+from ottla.storage.disk import DISK_FULL_ERRNOS, NO_DESCRIPTORS, DiskFile, DiskLock, NoInodesError
 from ottla.storage.errors import DataDirectoryError, write_permission_advice
 from ottla.storage.file_removal import remove_path
 from ottla.storage.file_sync import is_syncfs_reliable, sync_data, sync_file_system, sync_path, write_data
@@ -240,7 +240,8 @@ class RealDisk:
         except FileNotFoundError:
             if not create:
                 raise
-        file = RealFile(path, os.open(full, flags | os.O_CREAT, FILE_MODE))
+        with self._needing_inode():
+            file = RealFile(path, os.open(full, flags | os.O_CREAT, FILE_MODE))
         self._names_changed(path)
         return file
 
@@ -262,7 +263,8 @@ class RealDisk:
             return
         if _parent(path) != path:
             self.make_folder(_parent(path))
-        os.mkdir(full, FOLDER_MODE)
+        with self._needing_inode():
+            os.mkdir(full, FOLDER_MODE)
         self._names_changed(path)
 
     def read_file(self, path: str) -> bytes:
@@ -390,7 +392,8 @@ class RealDisk:
         temporary = f"{self._full(path)}.{next(self._temporary)}.tmp"
         try:
             # This is a single job: a cancellation between two jobs would leave the file open.
-            await self._sync_threads.run_jobs([partial(_write_synced, temporary, data)])
+            with self._needing_inode():
+                await self._sync_threads.run_jobs([partial(_write_synced, temporary, data)])
             os.replace(temporary, self._full(path))
             self._names_changed(path)
         except BaseException:
@@ -415,7 +418,8 @@ class RealDisk:
 
     def lock(self, path: str) -> DiskLock:
         """Lock a file against other processes. Raises DataDirectoryError naming the owner, and OSError."""
-        fd = os.open(self._full(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
+        with self._needing_inode():
+            fd = os.open(self._full(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
             os.ftruncate(fd, 0)
@@ -449,7 +453,8 @@ class RealDisk:
         if size <= self.reserved_bytes():
             os.truncate(self._full(RESERVE_FILE), size)
             return
-        fd = os.open(self._full(RESERVE_FILE), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
+        with self._needing_inode():
+            fd = os.open(self._full(RESERVE_FILE), os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
         try:
             _allocate(fd, size)
         finally:
@@ -459,6 +464,20 @@ class RealDisk:
         """Return the size of the volume. Raises OSError."""
         volume = os.statvfs(self.root)
         return volume.f_blocks * volume.f_frsize
+
+    @contextmanager
+    def _needing_inode(self) -> Iterator[None]:
+        """Raise NoInodesError if a file or folder cannot be created for that reason. The system blames the space."""
+        try:
+            yield
+        except OSError as error:
+            if error.errno == errno.ENOSPC:
+                volume = os.statvfs(self.root)
+                # Some file systems do not count inodes, and some create them from the free space.
+                if volume.f_files and not volume.f_favail and volume.f_bavail:
+                    reason = f"all {volume.f_files} inodes of the file system are in use (df -i)"
+                    raise NoInodesError(error.errno, reason, error.filename) from error
+            raise
 
     def _full(self, path: str) -> str:
         return f"{self.root}/{path}" if path else str(self.root)

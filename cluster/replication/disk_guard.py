@@ -18,7 +18,7 @@ from ottla.common.callbacks import Callbacks
 from ottla.common.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.disk_reserve import RESERVE_FILE_BYTES
-from ottla.storage.errors import DiskFullError
+from ottla.storage.errors import DiskFullError, LogOfflineError
 
 log = get_logger("disk")
 
@@ -39,6 +39,8 @@ class DiskGuard:
         self._reserve_bytes = reserve_bytes
         self._limited_log = RateLimitedLogger(log, LASTING_S)
         self.full = False
+        self._reason = ""
+        """Why the disk counts as full."""
         self._free_bytes = reserve_bytes
         """The free space at the last check, less what was written since."""
         self._written_bytes = 0
@@ -66,15 +68,12 @@ class DiskGuard:
     def require_room(self, what: str, *, ends_transaction: bool = False) -> None:
         """Raise DiskFullError (retriable) unless a log may grow."""
         if not self.has_room(ends_transaction=ends_transaction):
-            raise DiskFullError(
-                f"{what} accepts no records: less than {self._reserve_bytes >> 10} KiB are free on this node's disk; "
-                f"free some space (shorter retention, fewer files) and appends resume"
-            )
+            raise DiskFullError(f"{what} accepts no records: {self._reason}")
 
-    def mark_full(self) -> None:
+    def mark_full(self, error: LogOfflineError) -> None:
         """Record that an append failed on a full disk. Appends are refused until a check finds free space."""
         self._free_bytes = 0
-        self._set_full(full=True)
+        self._set_full(str(error), full=True)
 
     def check_free_space(self) -> float:
         """Check the free space and return the seconds until the next check.
@@ -86,7 +85,11 @@ class DiskGuard:
         except OSError as error:
             self._limited_log.write(logging.WARNING, "free disk space is unknown", error=str(error))
             return POLL_S
-        self._set_full(full=free_bytes < self._reserve_bytes)
+        reason = (
+            f"less than {self._reserve_bytes >> 10} KiB are free on this node's disk; free some space (shorter "
+            "retention, fewer files) and appends resume"
+        )
+        self._set_full(reason, full=free_bytes < self._reserve_bytes)
         until_full_s = (free_bytes - self._reserve_bytes) / MAX_FILL_BYTES_PER_S
         return min(max(until_full_s, POLL_S), POLL_MAX_S)
 
@@ -107,9 +110,10 @@ class DiskGuard:
         except OSError as error:
             self._limited_log.write(logging.WARNING, "no space is reserved for deletions", error=str(error))
 
-    def _set_full(self, *, full: bool) -> None:
+    def _set_full(self, reason: str, *, full: bool) -> None:
+        self._reason = reason
         if full and not self.full:
-            log.error("disk full: partitions accept no records", reserve_bytes=self._reserve_bytes)
+            log.error("disk full: partitions accept no records", reason=reason)
         elif self.full and not full:
             log.info("disk space is available again: partitions accept records")
         has_changed, self.full = full is not self.full, full

@@ -570,7 +570,7 @@ class Partition:
         if self.log.offline is not None:
             self.went_offline(error)
         elif not isinstance(error, TooManyFilesError):
-            self._guard.mark_full()
+            self._guard.mark_full(error)
 
     def went_offline(self, error: Exception) -> None:
         """Stop serving this partition, because its log had an I/O error. `on_offline` informs the controller."""

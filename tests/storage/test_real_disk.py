@@ -5,19 +5,20 @@ import errno
 import gc
 import os
 import random
+import re
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
 from ottla.lab.disk import SimDisk
 from ottla.storage import file_sync, real_disk
-from ottla.storage.disk import Disk
+from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.real_disk import RealDisk
 from ottla.storage.work_steps import Steps
@@ -286,6 +287,39 @@ def test_the_reserve_file_is_written_on_a_file_system_without_fallocate(
     for size in (1000, 5000):
         disk.set_reserve(size)
         assert disk.reserved_bytes() == size
+    disk.close()
+
+
+@pytest.mark.parametrize("operation", ["open", "make_folder", "write_atomic", "lock", "set_reserve"])
+@pytest.mark.parametrize(
+    ("inodes", "free_inodes", "free_blocks", "expected"),
+    [
+        (400, 0, 9, "all 400 inodes of the file system are in use .*; delete files"),
+        (400, 1, 9, "free some space"),
+        pytest.param(0, 0, 9, "free some space", id="Btrfs does not count inodes"),
+        pytest.param(400, 0, 0, "free some space", id="XFS takes inodes from the free space"),
+    ],
+)
+def test_a_lack_of_inodes_is_not_reported_as_a_lack_of_space(
+    tmp_path: Path, operation: str, inodes: int, free_inodes: int, free_blocks: int, expected: str
+) -> None:
+    disk, no_space = RealDisk(tmp_path), OSError(errno.ENOSPC, "No space left on device")
+    operations: dict[str, Callable[[], object]] = {
+        "open": lambda: disk.open("f", create=True),
+        "make_folder": lambda: disk.make_folder("f"),
+        "write_atomic": lambda: run(disk.write_atomic("f", b"x")),
+        "lock": lambda: disk.lock("f"),
+        "set_reserve": lambda: disk.set_reserve(1),
+    }
+    with (
+        patch("os.statvfs", return_value=Mock(f_files=inodes, f_favail=free_inodes, f_bavail=free_blocks)),
+        patch("os.open", side_effect=[FileNotFoundError(), no_space] if operation == "open" else no_space),
+        patch("os.mkdir", side_effect=no_space),
+        patch.object(real_disk, "_write_synced", side_effect=no_space),
+        pytest.raises(OSError, match=f"Errno {errno.ENOSPC}") as raised,
+    ):
+        operations[operation]()
+    assert re.search(expected, str(shortage("create f", raised.value)))
     disk.close()
 
 

@@ -1,6 +1,7 @@
 """The reserve on the disk (bugs.md S7)."""
 
 import asyncio
+import errno
 
 import pytest
 
@@ -28,3 +29,19 @@ async def test_appends_pause_while_free_space_is_below_the_reserve() -> None:
     await asyncio.sleep(2 * POLL_S)
     assert append(partition, b"b") == 1
     watching.cancel()
+
+
+def test_after_a_failed_append_the_next_ones_are_refused_with_its_reason() -> None:
+    """A disk without inodes, or with an exceeded quota, has free bytes."""
+    on = disk()
+    guard = DiskGuard(on, reserve_bytes=1000)
+    partition = replica(1, on=on, guard=guard)
+    lead(partition, 1, isr=(1,), min_isr=1)
+    on.fail_writes = errno.EDQUOT
+    for expected in ("^could not", "^t-0 accepts no records: could not"):
+        with pytest.raises(DiskFullError, match=expected):
+            append(partition, b"a")
+    on.capacity = on.used_bytes()
+    guard.check_free_space()
+    with pytest.raises(DiskFullError, match="KiB are free"):
+        append(partition, b"a")
