@@ -149,6 +149,10 @@ class Disk(Protocol):
         """Return the free space available to this process."""
         ...
 
+    def free_inodes(self) -> int | None:
+        """Return how many more files and folders can be created; None if that is unknown. Raises OSError."""
+        ...
+
     def reserved_bytes(self) -> int:
         """Return the size of the reserve file, which only occupies space (`disk_reserve`). Raises OSError."""
         ...

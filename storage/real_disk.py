@@ -220,6 +220,8 @@ class RealDisk:
         self._syncfs = is_syncfs_reliable(self._root_fd)
         self._device = os.fstat(self._root_fd).st_dev
         self._syncfs_error: OSError | None = None
+        self._counts_inodes = False
+        """Some file systems always report 0 free inodes. So 0 is believed only after a higher number, or an error."""
 
     def close(self) -> None:
         """Wait for running syncs and end the threads. Open files stay open."""
@@ -441,6 +443,12 @@ class RealDisk:
         volume = os.statvfs(self.root)
         return volume.f_bavail * volume.f_frsize
 
+    def free_inodes(self) -> int | None:
+        """Return how many more files and folders can be created; None if that is unknown. Raises OSError."""
+        volume = os.statvfs(self.root)
+        self._counts_inodes |= volume.f_files > 0 and volume.f_favail > 0
+        return volume.f_favail if self._counts_inodes else None
+
     def reserved_bytes(self) -> int:
         """Return the size of the reserve file; 0 if there is none. Raises OSError."""
         try:
@@ -475,6 +483,7 @@ class RealDisk:
                 volume = os.statvfs(self.root)
                 # Some file systems do not count inodes, and some create them from the free space.
                 if volume.f_files and not volume.f_favail and volume.f_bavail:
+                    self._counts_inodes = True
                     reason = f"all {volume.f_files} inodes of the file system are in use (df -i)"
                     raise NoInodesError(error.errno, reason, error.filename) from error
             raise

@@ -3,7 +3,7 @@
 A node that cannot write its metadata log takes no part in the cluster and cannot even report that its disk is full.
 While less than a reserve is free, neither producers nor replication can append to partitions. Reads continue, and
 appends resume as soon as space is free. Transactions may use half of the reserve to end: an open one keeps records from
-being uploaded or compacted, so the disk could not free itself.
+being uploaded or compacted, so the disk could not free itself. A disk with too few free inodes counts as full, too.
 
 Another program can still fill the disk. For that case the guard keeps the reserve file of `storage/disk_reserve`.
 """
@@ -23,6 +23,8 @@ from ottla.storage.errors import DiskFullError, LogOfflineError
 log = get_logger("disk")
 
 RESERVE_BYTES = 16 << 20
+RESERVE_INODES = 64
+"""Enough for several new logs or segments, and for the checkpoints that are written when records are deleted."""
 POLL_S = 0.5
 POLL_MAX_S = 5.0
 MAX_FILL_BYTES_PER_S = 2 << 30
@@ -76,14 +78,23 @@ class DiskGuard:
         self._set_full(str(error), full=True)
 
     def check_free_space(self) -> float:
-        """Check the free space and return the seconds until the next check.
+        """Check the free space and inodes, and return the seconds until the next check.
 
         A disk that cannot report its free space does not count as full: appends will fail if it is.
         """
         try:
             free_bytes = self._free_bytes = self._disk.free_bytes()
+            free_inodes = self._disk.free_inodes()
         except OSError as error:
             self._limited_log.write(logging.WARNING, "free disk space is unknown", error=str(error))
+            return POLL_S
+        # Space comes first, because some file systems create their inodes from it.
+        if free_bytes >= self._reserve_bytes and free_inodes is not None and free_inodes < RESERVE_INODES:
+            reason = (
+                f"this node's disk has {free_inodes} free inodes (df -i) and needs {RESERVE_INODES}; delete topics or "
+                "other programs' files, or enlarge the file system, and appends resume"
+            )
+            self._set_full(reason, full=True)
             return POLL_S
         reason = (
             f"less than {self._reserve_bytes >> 10} KiB are free on this node's disk; free some space (shorter "

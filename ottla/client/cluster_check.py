@@ -161,7 +161,9 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     if gone:
         problems.append(f"{named_nodes(gone, 'is', 'are')} unavailable")
     if full:
-        problems.append(f"the disk is full on {named_nodes(full)}")
+        problems.append(
+            f"the disk is full on {named_nodes(full)} (too little space or too few inodes: see df -h and df -i)"
+        )
     for broker in cluster.brokers:
         problems += [f"node {broker.node_id} is degraded: {fault.description}" for fault in broker.degradations]
     problems += _clock_problems(cluster.brokers)

@@ -330,6 +330,10 @@ class SimDisk:
         """Return the free space; 2**40 for a disk without a capacity."""
         return 2**40 if self.capacity is None else max(0, self.capacity - self.used_bytes())
 
+    def free_inodes(self) -> int | None:
+        """Return None: the number of files is not limited."""
+        return None
+
     def reserved_bytes(self) -> int:
         """Return the size of the reserve."""
         return self._reserved_bytes

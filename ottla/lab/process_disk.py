@@ -71,6 +71,9 @@ class ProcessDisk:
     def free_bytes(self) -> int:
         return self._alive().free_bytes()
 
+    def free_inodes(self) -> int | None:
+        return self._alive().free_inodes()
+
     def reserved_bytes(self) -> int:
         return self._alive().reserved_bytes()
 

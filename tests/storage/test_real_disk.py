@@ -323,6 +323,33 @@ def test_a_lack_of_inodes_is_not_reported_as_a_lack_of_space(
     disk.close()
 
 
+@pytest.mark.parametrize(
+    ("inodes", "reported", "expected"),
+    [
+        (400, [7, 0], [7, 0]),
+        pytest.param(0, [0], [None], id="Btrfs does not count inodes"),
+        pytest.param(400, [0, 0], [None, None], id="ceph-fuse counts only those in use"),
+        pytest.param(400, [-1], [None], id="CephFS has no limit"),
+    ],
+)
+def test_free_inodes_are_known_only_if_the_file_system_counts_them(
+    tmp_path: Path, inodes: int, reported: list[int], expected: list[int | None]
+) -> None:
+    disk = RealDisk(tmp_path)
+    with patch("os.statvfs", side_effect=[Mock(f_files=inodes, f_favail=free) for free in reported]):
+        assert [disk.free_inodes() for _ in reported] == expected
+    disk.close()
+
+
+def test_a_node_that_starts_without_free_inodes_learns_it_from_the_first_error(tmp_path: Path) -> None:
+    disk = RealDisk(tmp_path)
+    with patch("os.statvfs", return_value=Mock(f_files=400, f_favail=0, f_bavail=9)):
+        with patch("os.mkdir", side_effect=OSError(errno.ENOSPC, "full")), pytest.raises(OSError, match="inodes"):
+            disk.make_folder("f")
+        assert disk.free_inodes() == 0
+    disk.close()
+
+
 @pytest.mark.needs("linux")
 def test_write_out_reports_errors(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)

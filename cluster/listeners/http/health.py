@@ -68,4 +68,4 @@ class ReadyPage:
 def _warning(readiness: Readiness | None) -> dict[str, str]:
     if readiness is None or not readiness.is_disk_full:
         return {}
-    return {"warning": "the disk is full: this node's replicas accept no records until you free some space"}
+    return {"warning": "the disk is full: this node's replicas accept no records until you free space or inodes"}

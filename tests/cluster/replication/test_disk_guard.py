@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+from unittest.mock import patch
 
 import pytest
 
@@ -45,3 +46,20 @@ def test_after_a_failed_append_the_next_ones_are_refused_with_its_reason() -> No
     guard.check_free_space()
     with pytest.raises(DiskFullError, match="KiB are free"):
         append(partition, b"a")
+
+
+def test_a_disk_with_few_free_inodes_stays_full_until_files_are_deleted() -> None:
+    on, changes = disk(), list[bool]()
+    guard = DiskGuard(on, reserve_bytes=1000)
+    guard.on_change.add(changes.append)
+    partition = replica(1, on=on, guard=guard)
+    lead(partition, 1, isr=(1,), min_isr=1)
+    with patch.object(on, "free_inodes", create=True) as free_inodes:
+        for free_inodes.return_value in (2, 0):
+            assert guard.check_free_space() == POLL_S
+            with pytest.raises(DiskFullError, match=f"t-0 accepts no records: .* {free_inodes()} free inodes"):
+                append(partition, b"a")
+        free_inodes.return_value = 1000
+        guard.check_free_space()
+    assert append(partition, b"a") == 0
+    assert changes == [True, False]

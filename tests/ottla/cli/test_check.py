@@ -57,7 +57,7 @@ def test_all_problems_are_listed_by_severity() -> None:
     assert missing(pb.DescribeClusterResponse(controller_id=-1, brokers=brokers), [topic]) == [
         NO_CONTROLLER,
         "node 2 is unavailable",
-        "the disk is full on node 2",
+        "the disk is full on node 2 (too little space or too few inodes: see df -h and df -i)",
         "the clock differs from the others' on node 1",
         (
             "only one host is up, so no majority confirms the time: until another host returns, nothing expires by "
