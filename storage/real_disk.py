@@ -24,6 +24,7 @@ from ottla.storage.disk import DISK_FULL_ERRNOS, NO_DESCRIPTORS, DiskFile, DiskL
 from ottla.storage.errors import DataDirectoryError, write_permission_advice
 from ottla.storage.file_removal import remove_path
 from ottla.storage.file_sync import is_syncfs_reliable, sync_data, sync_file_system, sync_path, write_data
+from ottla.storage.spare_descriptor import SpareDescriptor
 from ottla.storage.sync_threads import SyncThreads
 from ottla.storage.work_steps import Steps
 
@@ -208,6 +209,7 @@ class RealDisk:
                 f"data directory {self.root} can't be used: {error.strerror}; {write_permission_advice()}"
             ) from error
         self._sync_threads = SyncThreads(SYNC_THREADS)
+        self._spare = SpareDescriptor(self._root_fd, self._sync_threads)
         self._threads = ThreadPoolExecutor(WORK_THREADS, thread_name_prefix="disk")
         self._read_threads = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="read")
         self._read_slots = asyncio.Semaphore(READ_THREADS)
@@ -226,6 +228,7 @@ class RealDisk:
     def close(self) -> None:
         """Wait for running syncs and end the threads. Open files stay open."""
         self._sync_threads.close()
+        self._spare.close()
         self._threads.shutdown(wait=True)
         self._read_threads.shutdown(wait=True)
         self._background.close()
@@ -343,15 +346,10 @@ class RealDisk:
             await self._sync_file_system()
             return
         await self._sync_threads.run_jobs([partial(sync_data, fd) for fd in fds])
-        if not folders:
-            return
-        try:
-            await self._sync_threads.run_jobs([partial(sync_path, self._full(name)) for name in folders])
-        except OSError as error:
-            if error.errno not in NO_DESCRIPTORS or not may_use_syncfs:
-                raise
-            # Syncing a folder needs a new descriptor, but the root is already open.
-            await self._sync_file_system()
+        unopened: list[str] = []
+        await self._sync_threads.run_jobs([partial(_try_sync_folder, self._full(name), unopened) for name in folders])
+        for full in unopened:
+            await self._spare.sync_folder(full)
 
     async def _sync_file_system(self) -> None:
         """Linux reports a write error to only one call, maybe not that of the file's owner. So all later ones fail."""
@@ -494,6 +492,17 @@ class RealDisk:
 
 def _parent(path: str) -> str:
     return path.rpartition("/")[0]
+
+
+def _try_sync_folder(full: str, unopened: list[str]) -> None:
+    """Sync a folder, or add it to `unopened` if there is no descriptor to open it with. Raises OSError."""
+    try:
+        sync_path(full)
+    except OSError as error:
+        # An error without a file name is from the fsync, which must never be repeated.
+        if error.errno not in NO_DESCRIPTORS or error.filename is None:
+            raise
+        unopened.append(full)
 
 
 def _allocate(fd: int, size: int) -> None:

@@ -260,9 +260,6 @@ def test_syncfs_is_not_used_on_an_unknown_file_system(syncs: Mock) -> None:
     disk = RealDisk("/proc/self/fdinfo")
     run(disk.sync_folder("/".join("a" * real_disk.SYNCFS_FROM_FILES)))
     assert {call[0] for call in syncs.mock_calls} == {"sync_path"}
-    syncs.sync_path.side_effect = OSError(errno.EMFILE, "Too many open files")
-    with pytest.raises(OSError, match="Too many open files"):
-        run(disk.sync_folder(""))
     disk.close()
 
 

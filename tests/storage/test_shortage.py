@@ -1,11 +1,16 @@
 """The error "too many open files" does not count as a disk failure or as the death of a peer."""
 
+import asyncio
+import errno
+import gc
+import os
 import resource
 import socket
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -14,11 +19,13 @@ from ottla.cluster.peers.network import Peer, Probe
 from ottla.kraft.raft.messages import HardState
 from ottla.kraft.raft.ready import Persist
 from ottla.kraft.store import RaftStore
+from ottla.storage import real_disk, spare_descriptor
 from ottla.storage.errors import TooManyFilesError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.storage.batches import NOW_MS, batch
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.usefixtures("without_shared_cluster")
 
@@ -36,6 +43,21 @@ def no_descriptors() -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+@contextmanager
+def all_descriptors_in_use() -> Iterator[None]:
+    """Let this process open a file only after it has closed another one."""
+    gc.collect()
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    highest = max(int(path.name) for path in Path("/dev/fd").iterdir())
+    with ExitStack() as cleanup:
+        while (fd := os.open(os.devnull, os.O_RDONLY)) <= highest:
+            cleanup.callback(os.close, fd)
+        os.close(fd)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (fd, limits[1]))
+        cleanup.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+        yield
+
+
 def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
     log = PartitionLog.create(disk, "t-0", SMALL)
@@ -48,17 +70,55 @@ def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) ->
     disk.close()
 
 
-@pytest.mark.needs("linux")
-async def test_records_are_synced_without_a_new_file_descriptor(tmp_path: Path) -> None:
+async def test_new_logs_are_synced_while_all_file_descriptors_are_in_use(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
-    log = PartitionLog.create(disk, "t-0", SMALL)
-    log.append_as_leader(batch(b"a"), 0, NOW_MS)
-    ticket = log.begin_flush()
-    await disk.work(lambda: None)
-    with no_descriptors():
-        await disk.sync(ticket.files)
-    log.complete_flush(ticket)
-    assert log.flushed_offset == 1
+    disk._syncfs = False
+    synced: set[int] = set()
+    with patch.object(spare_descriptor, "sync_file", lambda fd: synced.add(os.fstat(fd).st_ino)):
+        for name in "abc":
+            disk.make_folder(name)
+            file = disk.open(f"{name}/f", create=True)
+            with all_descriptors_in_use():
+                async with asyncio.timeout(LIMIT_S):
+                    await disk.sync([file])
+    assert synced == {(tmp_path / name).stat().st_ino for name in ("", *"abc")}
+    disk.close()
+
+
+async def test_a_sync_waits_if_not_even_the_spare_descriptor_can_be_used(tmp_path: Path) -> None:
+    disk = RealDisk(tmp_path)
+    file, pauses = disk.open("f", create=True), list[float]()
+    with ExitStack() as shortage:
+
+        async def pause(seconds: float) -> None:
+            pauses.append(seconds)
+            if len(pauses) == 3:
+                shortage.close()
+
+        shortage.enter_context(no_descriptors())
+        with patch("asyncio.sleep", pause), patch.object(spare_descriptor, "sync_file") as sync_file:
+            await disk.sync([file])
+    assert (len(pauses), sync_file.call_count) == (3, 1)
+    disk.close()
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.EMFILE])
+async def test_a_failed_sync_of_a_folder_is_not_repeated_during_a_shortage(tmp_path: Path, code: int) -> None:
+    """A second fsync could succeed although names were lost. A FUSE daemon can answer one with EMFILE."""
+    disk = RealDisk(tmp_path)
+    disk.make_folder("a")
+    errors = [OSError(errno.EMFILE, "open failed", "a"), OSError(code, "fsync failed")]
+    with patch.object(real_disk, "sync_path", side_effect=errors), pytest.raises(OSError, match="fsync failed"):
+        await disk.sync_folder("a")
+    disk.close()
+
+
+async def test_a_folder_that_is_removed_during_a_shortage_needs_no_sync(tmp_path: Path) -> None:
+    disk = RealDisk(tmp_path)
+    for _ in range(2):
+        with all_descriptors_in_use():
+            async with asyncio.timeout(LIMIT_S):
+                await disk.sync_folder("removed")
     disk.close()
 
 
