@@ -34,6 +34,8 @@ FOLDER_MODE, FILE_MODE = 0o750, 0o640
 """Owner and group only: the logs hold records and SCRAM keys."""
 RESERVE_FILE = ".reserve"
 SYNC_THREADS = WORK_THREADS = 4
+SYNC_THREADS_WITHOUT_SYNCFS = 64
+"""Each file then needs its own sync, which mostly waits for the device. Threads start only when they are needed."""
 READ_THREADS = 8
 RECENT_BYTES = 8 << 20
 """Where the file system cannot tell what is cached, this much at the end of a file counts as cached."""
@@ -208,7 +210,8 @@ class RealDisk:
             raise DataDirectoryError(
                 f"data directory {self.root} can't be used: {error.strerror}; {write_permission_advice()}"
             ) from error
-        self._sync_threads = SyncThreads(SYNC_THREADS)
+        self._syncfs = is_syncfs_reliable(self._root_fd)
+        self._sync_threads = SyncThreads(SYNC_THREADS if self._syncfs else SYNC_THREADS_WITHOUT_SYNCFS)
         self._spare = SpareDescriptor(self._root_fd, self._sync_threads)
         self._threads = ThreadPoolExecutor(WORK_THREADS, thread_name_prefix="disk")
         self._read_threads = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="read")
@@ -219,7 +222,6 @@ class RealDisk:
         self._change_numbers = count()
         self._names_synced: dict[str, int] = {}
         self._temporary = count()
-        self._syncfs = is_syncfs_reliable(self._root_fd)
         self._device = os.fstat(self._root_fd).st_dev
         self._syncfs_error: OSError | None = None
         self._counts_inodes = False

@@ -263,6 +263,18 @@ def test_syncfs_is_not_used_on_an_unknown_file_system(syncs: Mock) -> None:
     disk.close()
 
 
+def test_without_syncfs_many_files_are_synced_at_the_same_time(tmp_path: Path, syncs: Mock) -> None:
+    with patch.object(real_disk, "is_syncfs_reliable", return_value=False):
+        disk = RealDisk(tmp_path)
+    files = [disk.open(f"f{number}", create=True) for number in range(32)]
+    run(disk.sync(files[:1]))
+    assert len(disk._sync_threads._threads) == 1
+    all_syncing = threading.Barrier(len(files), timeout=LIMIT_S)
+    syncs.sync_data.side_effect = lambda _: all_syncing.wait()
+    run(disk.sync(files))
+    disk.close()
+
+
 @pytest.mark.needs("linux")
 def test_syncfs_is_not_used_for_a_file_on_another_file_system(tmp_path: Path, syncs: Mock) -> None:
     (tmp_path / "link").symlink_to("/proc/self/comm")
