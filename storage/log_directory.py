@@ -26,7 +26,7 @@ from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage import checkpoint, clean_stop
 from ottla.storage.clean_stop import CleanStop
-from ottla.storage.disk import Disk, DiskFile, DiskLock
+from ottla.storage.disk import Disk, DiskFile, DiskLock, shortage
 from ottla.storage.disk_reserve import with_reserve
 from ottla.storage.errors import DataDirectoryError, LogOfflineError, UnreadableFileError, write_permission_advice
 from ottla.storage.log_config import LogConfig
@@ -283,7 +283,11 @@ class LogDirectory:
     def _start_creation(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_PendingLog | OttlaError":
         key, folder = LogKey(identity.topic_id, identity.partition), identity.folder
         assert key not in self.logs, f"{folder} exists already"
-        if self.disk.exists(folder) and folder not in self.disk.list(""):
+        try:
+            differs_in_case = self.disk.exists(folder) and folder not in self.disk.list("")
+        except OSError as error:
+            return shortage(f"create {folder}", error) or LogOfflineError(f"{folder} cannot be created: {error}")
+        if differs_in_case:
             return DataDirectoryError(
                 f"this file system ignores case, so {folder} is the folder of another topic; give the topic another "
                 "name, or put log.dir on a case-sensitive volume"

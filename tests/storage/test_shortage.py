@@ -22,9 +22,11 @@ from ottla.kraft.store import RaftStore
 from ottla.storage import real_disk, spare_descriptor
 from ottla.storage.errors import TooManyFilesError
 from ottla.storage.log_config import LogConfig
+from ottla.storage.log_directory import LogDirectory, LogIdentity
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.storage.batches import NOW_MS, batch
+from tests.support.log_directories import OLD
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.usefixtures("without_shared_cluster")
@@ -119,6 +121,18 @@ async def test_a_folder_that_is_removed_during_a_shortage_needs_no_sync(tmp_path
         with all_descriptors_in_use():
             async with asyncio.timeout(LIMIT_S):
                 await disk.sync_folder("removed")
+    disk.close()
+
+
+async def test_the_creation_of_a_log_can_be_repeated(tmp_path: Path) -> None:
+    """The first attempt leaves a folder, so the second one lists the data directory."""
+    disk, identity = RealDisk(tmp_path), LogIdentity("t", OLD, 0)
+    directory = await LogDirectory.open(disk, node_id=1)
+    for _ in range(2):
+        with no_descriptors(), pytest.raises(TooManyFilesError):
+            await directory.create_log(identity, SMALL)
+    await directory.create_log(identity, SMALL)
+    await directory.close()
     disk.close()
 
 
