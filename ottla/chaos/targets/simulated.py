@@ -1,7 +1,6 @@
 """A cluster of real brokers in virtual time, on the simulated network and disks of `ottla.lab`."""
 
 import asyncio
-import random
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import cast
@@ -38,7 +37,6 @@ from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
 from ottla.kraft.store import RaftStore
-from ottla.lab.disk import SimDisk
 from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.nodes import Action
 from ottla.lab.sim_channels import SimChannels
@@ -99,23 +97,6 @@ class _ImpairedCluster(SimCluster):
         return cast("Disk", impaired), ImpairedClock(node, node.node_id, self.impairments)
 
 
-async def _until_checkpoint(disk: SimDisk, rng: random.Random) -> None:
-    """Wait until the disk begins to write a file of a log's checkpoint. An idle node writes none."""
-    has_begun = asyncio.Event()
-
-    def on_step(step: str) -> None:
-        if (log_checkpoint.FILE_NAME in step or active_index.SUFFIX in step) and rng.random() < 0.5:
-            has_begun.set()
-
-    disk.on_step = on_step
-    try:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(CHECKPOINT_ROUND_S):
-                await has_begun.wait()
-    finally:
-        disk.on_step = None
-
-
 class SimulatedTarget:
     """Implements ChaosTarget and OwnedTarget. SDK clients that its task creates afterwards connect to it."""
 
@@ -139,6 +120,7 @@ class SimulatedTarget:
         self.damaged_replicas: set[tuple[int, str]] = set()
         self.invariants = InvariantWatch(self.cluster, self.damaged, self.damaged_replicas)
         self._crashes: list[str] = []
+        self._checkpoint_begun: asyncio.Event | None = None
 
     async def open(self) -> None:
         self.cluster.start_all()
@@ -160,7 +142,7 @@ class SimulatedTarget:
             case "stop":
                 await machine.leave(self.cluster.options.safe_stop_seconds)
             case "power-cut" if self.cluster.options.frequent_checkpoints and machine.alive:
-                await _until_checkpoint(machine.disk, self.cluster.stream(f"power cut {node} {machine.lives}"))
+                await self._until_checkpoint(machine)
                 await self.cluster.perform(action, node)
             case "move":
                 host, port = machine.address.split(":")
@@ -174,6 +156,30 @@ class SimulatedTarget:
                 self.invariants.forget_quorum()
             case _:
                 await self.cluster.perform(action, node)
+
+    async def _until_checkpoint(self, machine: SimNode) -> None:
+        """Wait until a node writes a file of a log's checkpoint, or turns out to be idle.
+
+        Concurrent calls return together, so that an outage still hits all nodes at once.
+        """
+        if self._checkpoint_begun is not None:
+            await self._checkpoint_begun.wait()
+            return
+        disk, rng = machine.disk, self.cluster.stream(f"power cut {machine.node_id} {machine.lives}")
+        begun = self._checkpoint_begun = asyncio.Event()
+
+        def on_step(step: str) -> None:
+            if (log_checkpoint.FILE_NAME in step or active_index.SUFFIX in step) and rng.random() < 0.5:
+                begun.set()
+
+        disk.on_step = on_step
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CHECKPOINT_ROUND_S):
+                    await begun.wait()
+        finally:
+            disk.on_step = self._checkpoint_begun = None
+            begun.set()
 
     def has_joined(self, node: int) -> bool:
         machine = self.cluster.node(node)
