@@ -13,7 +13,7 @@ from ottla.records.buffer import Buffer
 from ottla.records.transactions import AbortedTransaction
 from ottla.storage import log_append, log_lookup, log_maintenance, log_truncation
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.compaction.compactor import CompactionResult, Compactor
+from ottla.storage.compaction.compactor import NOTHING, CompactionResult, Compactor
 from ottla.storage.compaction.rewriting import Removable
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.disk_reads import DiskReads
@@ -479,6 +479,9 @@ class PartitionLog:
         must still get them. Tombstones also stay unless `is_whole`, because older records are in an object store.
         Raises LogDamagedError, DiskFullError, LogOfflineError.
         """
+        if high_watermark <= self._state.producers.transactions.last_restored_marker:
+            # That marker may still be truncated, and the last stable offset does not know where its transaction began.
+            return NOTHING
         end_offset = self.last_stable_offset(high_watermark)
         removes = Removable(markers=may_purge, tombstones=may_purge and is_whole)
         return await self._compactor.compact_log(end_offset, now_ms, removes)

@@ -10,11 +10,13 @@ UNREPLICATED_MAX = 1000
 class OpenTransactions:
     """Tracks each transaction from its first batch until its marker is below the high watermark."""
 
-    __slots__ = ("_unreplicated", "first_offsets")
+    __slots__ = ("_unreplicated", "first_offsets", "last_restored_marker")
 
     def __init__(self) -> None:
         self.first_offsets: dict[int, int] = {}
         """The first offset of each producer's open transaction. Ordered by that offset."""
+        self.last_restored_marker = -1
+        """The offset of the last marker in the snapshot that this state comes from. `_unreplicated` begins after it."""
         self._unreplicated: deque[tuple[int, int]] | None = None
         """The offset of each recent marker, and the first offset that was open before it.
 

@@ -329,6 +329,7 @@ class ProducerStates:
         markers: dict[int, MarkerMetadata] = {}
         if data[1:2] != b"\x01":
             _, data, markers, states.transactions.first_offsets = _transactions_decoder.decode(data)
+            states.transactions.last_restored_marker = max((marker.offset for marker in markers.values()), default=-1)
         if data[2:3] == MANY_ROWS:
             requests = memoryview(data)[rows_at_end(data) :]
             states._requests.load_rows(requests)

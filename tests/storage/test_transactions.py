@@ -20,7 +20,8 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state
 from ottla.storage.producers.errors import InvalidTransactionStateError, TransactionCoordinatorFencedError
-from tests.storage.batches import NOW_MS
+from tests.storage.batches import NOW_MS, values_of
+from tests.support.log_repair import restart
 from tests.support.seeds import seeds
 from tests.support.transactional_logs import CONFIG, batch_of, end, read_committed, reads, write
 
@@ -192,6 +193,23 @@ def test_a_transaction_is_unstable_until_its_marker_is_below_the_high_watermark(
     write(log, 2)
     end(log, 1, commit=True)
     assert [log.last_stable_offset(high_watermark) for high_watermark in range(5)] == [0, 1, 1, 1, 2]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.virtual_time
+async def test_compaction_does_not_act_on_a_marker_that_may_be_truncated(restarts: bool) -> None:
+    log = new_log()
+    write(log, 1)
+    for _ in range(6):
+        write(log, -1, b"other")
+    marker_offset = end(log, 1, commit=False)
+    await log.checkpoint()
+    log = restart(log) if restarts else log
+    await log.checkpoint()
+    await log.compact(high_watermark=marker_offset, now_ms=NOW_MS)
+    assert values_of(log).count(b"v") == 7
+    await log.compact(high_watermark=marker_offset + 1, now_ms=NOW_MS)
+    assert values_of(log).count(b"v") < 7
 
 
 def test_a_repeated_marker_does_not_end_the_next_transaction_of_the_same_epoch() -> None:
