@@ -2,8 +2,9 @@
 loop.
 
 A computing thread keeps the interpreter lock for five milliseconds at a time, and a single acknowledgement needs
-the lock several times. So this thread works for half a millisecond and then sleeps for two. If it had to wait for
-the lock, a processor or the disk, the machine is busy, and it sleeps much longer.
+the lock several times. So this thread works for half a millisecond and then sleeps for two, or for another
+half if the work is urgent. If it had to wait for the lock, a processor or the disk, the machine is busy, and it sleeps
+much longer.
 """
 
 import asyncio
@@ -20,6 +21,7 @@ SLICE_S = 0.025
 """The time after which the event loop is asked whether to continue."""
 WORK_S = 0.0005
 PAUSE_S = 0.002
+URGENT_PAUSE_S = WORK_S
 WAIT_BACKOFF_FACTOR = 10
 """The thread sleeps this many times as long as it had to wait."""
 PAUSE_MAX_S = 0.01
@@ -32,14 +34,17 @@ class BackgroundThread:
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="background")
 
-    async def run_steps_in_thread(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
+    async def run_steps_in_thread(
+        self, steps: Steps[T], is_valid: Callable[[], bool], is_urgent: Callable[[], bool]
+    ) -> T | None:
         """Run the steps as Disk.in_background describes. After it ends, nothing is running any more, even if it was
         cancelled.
         """
         slices = _Slices(steps)
         loop = asyncio.get_running_loop()
         while True:
-            if await run_uncancelled(loop.run_in_executor(self._thread, slices.next)):
+            pause_s = URGENT_PAUSE_S if is_urgent() else PAUSE_S
+            if await run_uncancelled(loop.run_in_executor(self._thread, slices.next, pause_s)):
                 return slices.result
             if not is_valid():
                 steps.close()
@@ -57,7 +62,7 @@ class _Slices(Generic[T]):
         self._steps = steps
         self.result: T | None = None
 
-    def next(self) -> bool:
+    def next(self, pause_s: float) -> bool:
         """Continue for SLICE_S. Returns whether the work is done, with its `result`. Raises the errors of the work."""
         now_s = real_time.perf_counter()
         end_s = now_s + SLICE_S
@@ -72,6 +77,6 @@ class _Slices(Generic[T]):
                     return True
                 now_s = real_time.perf_counter()
             waited_s = now_s - began_s - (real_time.thread_time() - cpu_s)
-            real_time.sleep(min(PAUSE_S + WAIT_BACKOFF_FACTOR * max(waited_s, 0.0), PAUSE_MAX_S))
+            real_time.sleep(min(pause_s + WAIT_BACKOFF_FACTOR * max(waited_s, 0.0), PAUSE_MAX_S))
             now_s = real_time.perf_counter()
         return False

@@ -135,9 +135,12 @@ class Disk(Protocol):
         """
         ...
 
-    async def in_background(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
+    async def in_background(
+        self, steps: Steps[T], is_valid: Callable[[], bool], is_urgent: Callable[[], bool] = lambda: False
+    ) -> T | None:
         """Run work that may take minutes in the background, in steps as `run_steps_in_turn` does, without slowing down
-        the event loop or the syncs. Nothing else may use the same files in the meantime.
+        the event loop or the syncs. Nothing else may use the same files in the meantime. While `is_urgent` says so,
+        the work gets up to half of the time instead of a fifth.
         """
         ...
 

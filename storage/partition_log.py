@@ -13,7 +13,7 @@ from ottla.records.buffer import Buffer
 from ottla.records.transactions import AbortedTransaction
 from ottla.storage import log_append, log_lookup, log_maintenance, log_truncation
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.compaction.compactor import NOTHING, CompactionResult, Compactor
+from ottla.storage.compaction.compactor import DEFAULT_LIMITS, NOTHING, CompactionLimits, CompactionResult, Compactor
 from ottla.storage.compaction.rewriting import Removable
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.disk_reads import DiskReads
@@ -441,6 +441,11 @@ class PartitionLog:
         """Records before this offset may have caused the removal of older ones."""
         return self._state.first_dirty_offset
 
+    @property
+    def dirty_bytes(self) -> int:
+        """The size of the closed segments that compaction has not processed to their end."""
+        return sum(segment.size for segment in self.segments[:-1] if segment.end_offset > self.compacted_offset)
+
     async def raise_purged_offset(self, offset: int) -> None:
         """Take over the purged offset of the log that is about to be copied. Raises DiskFullError, LogOfflineError."""
         await self._maintenance.raise_purged_offset(offset)
@@ -471,7 +476,13 @@ class PartitionLog:
         self._state.confirm_superseding_end()
 
     async def compact(
-        self, *, high_watermark: int, now_ms: int, may_purge: bool = True, is_whole: bool = True
+        self,
+        *,
+        high_watermark: int,
+        now_ms: int,
+        may_purge: bool = True,
+        is_whole: bool = True,
+        limits: CompactionLimits = DEFAULT_LIMITS,
     ) -> CompactionResult:
         """Compact the log up to the last stable offset, if it is worthwhile.
 
@@ -484,7 +495,7 @@ class PartitionLog:
             return NOTHING
         end_offset = self.last_stable_offset(high_watermark)
         removes = Removable(markers=may_purge, tombstones=may_purge and is_whole)
-        return await self._compactor.compact_log(end_offset, now_ms, removes)
+        return await self._compactor.compact_log(end_offset, now_ms, removes, limits)
 
     async def until_compacted(self) -> None:
         """Wait for the end of a running compaction or repair."""

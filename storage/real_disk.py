@@ -379,9 +379,11 @@ class RealDisk:
             finally:
                 file.unpin()
 
-    async def in_background(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
+    async def in_background(
+        self, steps: Steps[T], is_valid: Callable[[], bool], is_urgent: Callable[[], bool] = lambda: False
+    ) -> T | None:
         """Run work that may take minutes in the background thread."""
-        return await self._background.run_steps_in_thread(steps, is_valid)
+        return await self._background.run_steps_in_thread(steps, is_valid, is_urgent)
 
     async def sync_folder(self, path: str) -> None:
         """Make the names in a folder durable. Raises OSError."""

@@ -314,7 +314,12 @@ class SimDisk:
         await asyncio.sleep(self.read_seconds / 2)
         return result
 
-    async def in_background(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
+    async def in_background(
+        self,
+        steps: Steps[T],
+        is_valid: Callable[[], bool],
+        is_urgent: Callable[[], bool] = lambda: False,  # noqa: ARG002 - the steps take no virtual time
+    ) -> T | None:
         """Run the steps on the event loop, and yield to it after each of them."""
         return await run_steps_in_turn(steps, is_valid)
 

@@ -62,8 +62,10 @@ class ProcessDisk:
     async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:
         return await self._alive().read_in_thread(file, job)
 
-    async def in_background(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
-        return await self._alive().in_background(steps, is_valid)
+    async def in_background(
+        self, steps: Steps[T], is_valid: Callable[[], bool], is_urgent: Callable[[], bool] = lambda: False
+    ) -> T | None:
+        return await self._alive().in_background(steps, is_valid, is_urgent)
 
     def lock(self, path: str) -> DiskLock:
         return _MortalLock(self, self._alive().lock(path))

@@ -10,14 +10,14 @@ The log is not locked: if it is truncated, closed, or segments are deleted, the 
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple, TypeVar
 
 from ottla.errors import OttlaError
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compacting
-from ottla.storage.compaction.latest_offsets import LatestOffsets
+from ottla.storage.compaction.latest_offsets import KEYS_MAX, LatestOffsets
 from ottla.storage.compaction.rewriting import Removable, Rules
 from ottla.storage.compaction.segment_work import Copying, SegmentSource, note_keys, unchanged_bytes
 from ottla.storage.disk_reads import BLOCKING
@@ -44,6 +44,18 @@ class CompactionResult(NamedTuple):
 NOTHING = CompactionResult(0, 0, 0, {})
 
 
+class CompactionLimits(NamedTuple):
+    """The memory and the processor time that a run may use."""
+
+    keys_max: int = KEYS_MAX
+    """A log with more new keys is compacted in several runs."""
+    is_urgent: Callable[[], bool] = lambda: False
+    """See `Disk.in_background`."""
+
+
+DEFAULT_LIMITS = CompactionLimits()
+
+
 class Compactor:
     """Compacts one log, one run at a time."""
 
@@ -55,7 +67,9 @@ class Compactor:
         self._stopped = False
         self._unreadable: set[int] = set()  # Batches that could not be decoded.
 
-    async def compact_log(self, end_offset: int, now_ms: int, removes: Removable) -> CompactionResult:
+    async def compact_log(
+        self, end_offset: int, now_ms: int, removes: Removable, limits: CompactionLimits
+    ) -> CompactionResult:
         """Compact the log below `end_offset` if it is worthwhile. `now_ms` is wall-clock time.
 
         Raises LogDamagedError, DiskFullError, LogOfflineError.
@@ -64,7 +78,7 @@ class Compactor:
             segments = _candidates(self.log, end_offset, now_ms)
             if not segments or self.is_over or self.log.damage.blocks_compaction:
                 return NOTHING
-            run = _Run(self, segments, now_ms, removes)
+            run = _Run(self, segments, now_ms, removes, limits)
             if not self.maintenance.has_noted(segments[-1]):
                 # At a start, a segment that is newer than the checkpoint counts as a truncation to its base offset.
                 await self.maintenance.checkpoint()
@@ -118,13 +132,21 @@ class _Interrupted(Exception):  # noqa: N818 - no error
 class _Run:
     """One run over some of a log's segments."""
 
-    def __init__(self, compactor: Compactor, segments: Sequence[Segment], now_ms: int, removes: Removable) -> None:
+    def __init__(
+        self,
+        compactor: Compactor,
+        segments: Sequence[Segment],
+        now_ms: int,
+        removes: Removable,
+        limits: CompactionLimits,
+    ) -> None:
         self._compactor = compactor
         self._log = compactor.log
         self._remaining = segments
         self._originals = frozenset(segments)
         self._now_ms = now_ms
         self._removes = removes
+        self._limits = limits
         self._begun_before: dict[int, frozenset[int]] = {}
         """`SegmentSource.begun_before` by base offset, as of the start of the run."""
         self._truncations = self._log.truncations
@@ -198,7 +220,7 @@ class _Run:
 
     async def _run_in_background(self, steps: Steps[T]) -> T:
         """Run steps in the background. Returns the result if the log has not changed in the meantime."""
-        result = await self._log.disk.in_background(steps, self._is_valid)
+        result = await self._log.disk.in_background(steps, self._is_valid, self._limits.is_urgent)
         if result is None or not self._is_valid():
             raise _Interrupted
         return result
@@ -206,7 +228,7 @@ class _Run:
     async def _latest_offsets(self, unreadable: dict[int, str]) -> LatestOffsets:
         segments = self._remaining
         start = max(self._log.first_dirty_offset, segments[0].base_offset)
-        latest = LatestOffsets(start, segments[-1].end_offset - start)
+        latest = LatestOffsets(start, min(segments[-1].end_offset - start, self._limits.keys_max))
         for segment in segments:
             if segment.end_offset > start:
                 with self._opened(segment) as source:

@@ -1,53 +1,45 @@
-"""Background work uses little CPU time on an idle machine and almost none on a busy one."""
+"""The share of the time in which the background thread works, on a clock that only the test advances."""
 
 import pytest
 
-from ottla.common.clock import real_time
 from ottla.storage import background
 from ottla.storage.work_steps import Steps
+from tests.storage.batches import run
+
+STEP_S = 0.00013
 
 
-class Machine:
-    """The clocks of a simulated machine. busy: the elapsed time of a thread, relative to its CPU time."""
+class ThreadClock:
+    """The clocks of a thread that works, waits for the interpreter lock, and sleeps."""
 
-    def __init__(self, busy: float) -> None:
-        self._busy = busy
-        self.now_s = self.ran_s = 0.0
+    def __init__(self) -> None:
+        self.now_s = self.worked_s = 0.0
 
-    def compute(self, seconds: float) -> None:
-        self.ran_s += seconds
-        self.now_s += seconds * self._busy
+    def perf_counter(self) -> float:
+        return self.now_s
+
+    def thread_time(self) -> float:
+        return self.worked_s
 
     def sleep(self, seconds: float) -> None:
         self.now_s += seconds
 
-
-def _share(monkeypatch: pytest.MonkeyPatch, busy: float) -> float:
-    """Return the share of a processor that long work gets."""
-    machine = Machine(busy)
-    monkeypatch.setattr(real_time, "perf_counter", lambda: machine.now_s)
-    monkeypatch.setattr(real_time, "thread_time", lambda: machine.ran_s)
-    monkeypatch.setattr(real_time, "sleep", machine.sleep)
-
-    def work() -> Steps[None]:
-        while True:
-            machine.compute(0.0001)
+    def work(self, wait_s: float) -> Steps[bool]:
+        for _ in range(4000):
+            self.worked_s += STEP_S
+            self.now_s += STEP_S + wait_s
             yield
-
-    slices = background._Slices(work())
-    for _ in range(20):
-        assert not slices.next()
-    return machine.ran_s / machine.now_s
+        return True
 
 
-def test_background_work_uses_a_fifth_of_an_idle_processor(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert 0.15 < _share(monkeypatch, 1.0) < 0.3
-
-
-def test_background_work_uses_little_of_a_busy_processor(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Three nodes used one and a half of two cores for compaction."""
-    assert 0.02 < _share(monkeypatch, 3.0) < 0.05
-
-
-def test_background_work_makes_progress_on_a_machine_that_is_always_busy(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert _share(monkeypatch, 20.0) > 0.005
+@pytest.mark.parametrize(
+    ("is_urgent", "wait_s", "share"), [(False, 0, 0.2), (True, 0, 0.5), (False, 0.0002, 0.04), (True, 0.0002, 0.05)]
+)
+def test_urgent_work_gets_half_of_the_time_unless_it_has_to_wait(
+    monkeypatch: pytest.MonkeyPatch, is_urgent: bool, wait_s: float, share: float
+) -> None:
+    clock, thread = ThreadClock(), background.BackgroundThread()
+    monkeypatch.setattr(background, "real_time", clock)
+    assert run(thread.run_steps_in_thread(clock.work(wait_s), lambda: True, lambda: is_urgent))
+    thread.close()
+    assert clock.worked_s / clock.now_s == pytest.approx(share, abs=0.015)

@@ -20,7 +20,7 @@ from ottla.records.compression import Compression
 from ottla.records.record import Record, decode_batch
 from ottla.storage.compaction import latest_offsets, segment_work
 from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compacting
-from ottla.storage.compaction.compactor import CompactionResult
+from ottla.storage.compaction.compactor import CompactionLimits, CompactionResult
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
@@ -494,3 +494,19 @@ async def test_a_rewritten_segment_is_discarded_if_the_log_is_truncated_while_it
     await flush(log)
     disk.crash()
     assert values_of(PartitionLog.open(disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)) == [b"0"]
+
+
+def test_a_run_keeps_to_its_limits() -> None:
+    disk = SimDisk(random.Random(1))
+    log = PartitionLog.create(disk, "t-0", CONFIG, now_ms=NOW_MS)
+    for number in range(20):
+        log.append_as_leader(batch(b"v", key=b"%d" % number), 0, NOW_MS)
+    run(flush(log))
+    dirty_bytes = log.dirty_bytes
+    assert dirty_bytes == log.size_bytes - log.segments[-1].size
+    limits = CompactionLimits(keys_max=7, is_urgent=lambda: True)
+    with patch.object(disk, "in_background", wraps=disk.in_background) as in_background:
+        run(log.compact(high_watermark=20, now_ms=NOW_MS, limits=limits))
+    assert {call.args[2] for call in in_background.call_args_list} == {limits.is_urgent}
+    assert log.compacted_offset == 7
+    assert 0 < log.dirty_bytes < dirty_bytes
