@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
@@ -17,17 +17,45 @@ from ottla.common.clock import Clock
 from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
 from ottla.kraft.metadata_cache import Metadata
+from ottla.storage.compaction.compactor import CompactionLimits
+from ottla.storage.compaction.latest_offsets import KEYS_MAX
 
 log = get_logger("housekeeping")
 
 CHECKPOINT_ROUND_S = 1.0
 REQUESTS_MAX = 1_000_000
 """The maximum number of produce requests that a node remembers, over all partitions. They take 64 MB."""
+BACKLOG_CHECK_S = 5.0
+"""How often a node looks for closed segments in the internal topics, and measures the backlog of the other logs."""
+INTERNAL_LIMITS = CompactionLimits(keys_max=KEYS_MAX // 8, is_urgent=lambda: True)
+"""A new coordinator reads everything that is not compacted yet, so this work is urgent. It runs beside the compaction
+of other logs, so each topic gets a table of only 3 MB for its keys.
+"""
+
+
+class _Backlog:
+    """Tracks whether some logs have more bytes to compact than at the first measurement."""
+
+    def __init__(self, partitions: Sequence[Partition]) -> None:
+        self._partitions = partitions
+        self.has_grown = False
+
+    async def run_measurements(self) -> None:
+        """Update `has_grown` until cancelled."""
+        first_bytes = await self._dirty_bytes()
+        while True:
+            await asyncio.sleep(BACKLOG_CHECK_S)
+            self.has_grown = await self._dirty_bytes() > first_bytes
+
+    async def _dirty_bytes(self) -> int:
+        return sum([partition.log.dirty_bytes async for partition in in_slices(self._partitions)])
 
 
 class Housekeeping:
     """Runs retention and compaction on every replica, in separate tasks because a compaction may take minutes.
+    For the same reason, each internal topic is compacted by a task of its own.
 
     `loaded_ms` is the uncorrected wall clock at the time the logs were opened.
     """
@@ -54,14 +82,26 @@ class Housekeeping:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._run_compaction())
+            for topic in INTERNAL_TOPICS:
+                tasks.create_task(self._run_internal_compaction(topic))
             while True:
                 await asyncio.sleep(self._interval_s)
                 await self.apply_retention()
 
     async def _run_compaction(self) -> None:
+        """Begin a round in each interval, or as soon as the previous round has ended."""
+        await asyncio.sleep(self._interval_s)
         while True:
-            await asyncio.sleep(self._interval_s)
-            await self.compact()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self.compact())
+                await asyncio.sleep(self._interval_s)
+
+    async def _run_internal_compaction(self, topic: str) -> None:
+        while True:
+            await asyncio.sleep(min(self._interval_s, BACKLOG_CHECK_S))
+            logs = [each for each in self._replicas.partitions.values() if each.topic == topic]
+            waiting = (each for each in logs if each.log.config.compacts and each.log.dirty_bytes)
+            await self._compact_all(waiting, INTERNAL_LIMITS)
 
     async def apply_retention(self) -> None:
         """Apply retention to every healthy replica once."""
@@ -80,19 +120,27 @@ class Housekeeping:
                 partition_log.forget_requests_beyond(REQUESTS_MAX // len(with_requests))
 
     async def compact(self) -> None:
-        """Compact every healthy compacted log once, `log.cleaner.threads` of them at a time."""
-        partitions = in_slices(list(self._replicas.partitions.values()))
-        waiting = iter([partition async for partition in partitions if partition.log.config.compacts])
-        async with asyncio.TaskGroup() as tasks:
-            for _ in range(int(self._config.value("log.cleaner.threads"))):
-                tasks.create_task(self._compact_all(waiting))
+        """Compact every healthy compacted log that is not internal once, `log.cleaner.threads` of them at a time.
 
-    async def _compact_all(self, waiting: Iterator[Partition]) -> None:
+        The work is urgent while these logs have more to compact than at the beginning.
+        """
+        partitions = in_slices(list(self._replicas.partitions.values()))
+        logs = [each async for each in partitions if each.log.config.compacts and each.topic not in INTERNAL_TOPICS]
+        waiting, backlog = iter(logs), _Backlog(logs)
+        limits = CompactionLimits(is_urgent=lambda: backlog.has_grown)
+        async with asyncio.TaskGroup() as tasks:
+            measurements = tasks.create_task(backlog.run_measurements())
+            async with asyncio.TaskGroup() as cleaners:
+                for _ in range(int(self._config.value("log.cleaner.threads"))):
+                    cleaners.create_task(self._compact_all(waiting, limits))
+            measurements.cancel()
+
+    async def _compact_all(self, waiting: Iterator[Partition], limits: CompactionLimits) -> None:
         for partition in waiting:
             now_ms, may_delete = self.read_clock()
             if may_delete and self._is_online(partition):
                 with self._reporting_errors(partition):
-                    await self._compact(partition, now_ms)
+                    await self._compact(partition, now_ms, limits)
             await asyncio.sleep(0)
 
     async def run_checkpoints(self, recovery_cost_max: int, is_clock_compared: Callable[[], bool]) -> None:
@@ -166,7 +214,7 @@ class Housekeeping:
                 log_start_offset=partition.log.local_start_offset,
             )
 
-    async def _compact(self, partition: Partition, now_ms: int) -> None:
+    async def _compact(self, partition: Partition, now_ms: int, limits: CompactionLimits) -> None:
         end_offset = partition.high_watermark
         if partition.is_compaction_paused or partition.remote.is_downloading:
             return
@@ -179,7 +227,11 @@ class Housekeeping:
         # A follower of release 0.1.0 does not notice that its leader has removed a tombstone during its copy.
         may_purge = all_in_sync and image.metadata_level > LEVEL_OF_0_1_0
         result = await partition.log.compact(
-            high_watermark=end_offset, now_ms=now_ms, may_purge=may_purge, is_whole=not partition.has_remote_part
+            high_watermark=end_offset,
+            now_ms=now_ms,
+            may_purge=may_purge,
+            is_whole=not partition.has_remote_part,
+            limits=limits,
         )
         if result.unreadable:
             log.warning(

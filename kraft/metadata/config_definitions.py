@@ -384,7 +384,7 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             le=64,
             description="How many logs are compacted at a time. All compactions share a thread, which works "
             "slowly so that it does not disturb requests. A higher number does not speed up compaction; it only keeps "
-            "a large log from delaying the others.",
+            "a large log from delaying the others. Internal topics do not count.",
         ),
     ] = 1
     num_partitions: Annotated[

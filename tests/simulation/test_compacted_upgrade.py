@@ -20,6 +20,7 @@ from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.kraft.metadata.requests import ElectLeaders, UpdateMetadataLevel
 from ottla.lab.sim_cluster import until
 from ottla.storage import log_checkpoint
+from ottla.storage.compaction.compactor import CompactionLimits
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.log_directory import STRAY_SUFFIX
 from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S
@@ -42,9 +43,11 @@ def purge_as_0_1_0(monkeypatch: pytest.MonkeyPatch, nodes: set[int]) -> None:
     """Make these nodes remove tombstones whoever lacks them."""
     compact_log = Housekeeping._compact
 
-    async def old_compact(housekeeping: Housekeeping, partition: Partition, now_ms: int) -> None:
+    async def old_compact(
+        housekeeping: Housekeeping, partition: Partition, now_ms: int, limits: CompactionLimits
+    ) -> None:
         if partition._node_id not in nodes:
-            await compact_log(housekeeping, partition, now_ms)
+            await compact_log(housekeeping, partition, now_ms, limits)
         elif not partition.is_compaction_paused:
             await partition.log.compact(high_watermark=partition.high_watermark, now_ms=now_ms)
 

@@ -1,6 +1,8 @@
 """Retention, compaction, and replicas that are removed meanwhile."""
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
@@ -12,6 +14,8 @@ from ottla.cluster.replication.housekeeping import CHECKPOINT_ROUND_S, Housekeep
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.common.formats import ACTIVE_INDEX_LEVEL
+from ottla.kraft.metadata.effective_config import REQUIRED_SETTINGS
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
 from ottla.records.stream import decode_batches
@@ -114,7 +118,7 @@ def test_the_number_of_logs_cleaned_at_once_is_bounded(threads: int, together: i
     """`log.cleaner.threads`."""
     busy = most = 0
 
-    async def compact(**_: int) -> CompactionResult:
+    async def compact(**_: object) -> CompactionResult:
         nonlocal busy, most
         busy += 1
         most = max(most, busy)
@@ -135,19 +139,106 @@ def test_retention_does_not_wait_for_a_long_compaction() -> None:
     """A compaction may take minutes."""
     large, old = filled(0, cleanup_policy="compact"), filled(1, retention_ms=HOUR_MS)
 
-    async def compact(**_: int) -> CompactionResult:
+    async def compact(**_: object) -> CompactionResult:
         await asyncio.sleep(3600)
         return NOTHING
 
     async def story() -> None:
         large.log.compact = compact  # type: ignore[method-assign]
         harness, _ = keeper(large, old, now_ms=NOW_MS + 2 * HOUR_MS)
-        running = asyncio.get_running_loop().create_task(harness.run_housekeeping())
+        task = asyncio.get_running_loop().create_task(harness.run_housekeeping())
         await asyncio.sleep(70)
-        running.cancel()
+        task.cancel()
 
     simulate(story())
     assert old.log.local_start_offset == 10
+
+
+def slow_to_compact(index: int, topic: str, seconds: float) -> tuple[Partition, list[dict[str, Any]]]:
+    """Return a partition whose compaction takes this long and changes nothing, and the arguments of each run."""
+    partition, runs = filled(index, cleanup_policy="compact"), list[dict[str, Any]]()
+
+    async def compact(**arguments: Any) -> CompactionResult:
+        runs.append(arguments)
+        await asyncio.sleep(seconds)
+        return NOTHING
+
+    partition.topic = topic
+    partition.log.compact = compact  # type: ignore[method-assign]
+    return partition, runs
+
+
+@asynccontextmanager
+async def running(*partitions: Partition) -> AsyncIterator[None]:
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(keeper(*partitions)[0].run_housekeeping())
+        yield
+        task.cancel()
+
+
+def commit(partition: Partition, count: int) -> None:
+    """Overwrite one key `count` times."""
+    for _ in range(count):
+        partition.append_as_leader(batch(b"new", key=b"k0"), acks_all=True, now_wall_ms=NOW_MS, now_ms=0)
+        flush(partition)
+
+
+@pytest.mark.parametrize("topic", ["t", DELAYS_TOPIC])
+@pytest.mark.virtual_time
+async def test_an_internal_topic_stays_short_while_a_large_log_is_compacted(topic: str) -> None:
+    """A new coordinator reads all of it. The default interval of 30 s would let 300 records accumulate."""
+    (large, runs), offsets = slow_to_compact(0, topic, 3600), filled(1, cleanup_policy="compact")
+    offsets.topic = OFFSETS_TOPIC
+    offsets.log.reconfigure(LogConfig(cleanup_policy="compact", segment_bytes=750))
+    most = 0
+    async with running(large, offsets):
+        for _ in range(70):
+            commit(offsets, 10)
+            most = max(most, len(values(offsets)))
+            await asyncio.sleep(1)
+    assert len(runs) == 1
+    assert most <= 80
+
+
+@pytest.mark.virtual_time
+async def test_internal_topics_together_need_half_the_memory_of_another_log() -> None:
+    (other, other_runs), (internal, runs) = slow_to_compact(0, "t", 0), slow_to_compact(1, OFFSETS_TOPIC, 0)
+    async with running(other, internal):
+        await asyncio.sleep(31)
+    compacted_topics = sum(settings["cleanup.policy"] == "compact" for settings in REQUIRED_SETTINGS.values())
+    assert compacted_topics * runs[0]["limits"].keys_max <= other_runs[0]["limits"].keys_max / 2
+
+
+@pytest.mark.virtual_time
+async def test_compaction_is_urgent_while_its_backlog_grows() -> None:
+    (large, runs), waiting = slow_to_compact(0, "t", 3600), filled(1, cleanup_policy="compact")
+    async with running(large, waiting):
+        await asyncio.sleep(61)
+        is_urgent = runs[0]["limits"].is_urgent
+        assert not is_urgent()
+        commit(waiting, 2)
+        await asyncio.sleep(10)
+        assert is_urgent()
+        await waiting.log.compact(high_watermark=waiting.high_watermark, now_ms=NOW_MS)
+        await asyncio.sleep(10)
+        assert not is_urgent()
+
+
+@pytest.mark.virtual_time
+async def test_the_compaction_of_an_internal_topic_is_always_urgent() -> None:
+    offsets, runs = slow_to_compact(0, OFFSETS_TOPIC, 3600)
+    async with running(offsets):
+        await asyncio.sleep(31)
+    assert [run["limits"].is_urgent() for run in runs] == [True]
+
+
+@pytest.mark.parametrize(("seconds", "rounds"), [(1, 10), (50, 6)])
+@pytest.mark.virtual_time
+async def test_no_pause_follows_a_round_that_took_longer_than_the_interval(seconds: int, rounds: int) -> None:
+    partition, runs = slow_to_compact(0, "t", seconds)
+    async with running(partition):
+        await asyncio.sleep(305)
+    assert len(runs) == rounds
 
 
 @pytest.mark.parametrize("steps", range(0, 60, 3))
