@@ -211,8 +211,8 @@ def expired_segments(log: LogState, now_ms: int, high_watermark: int, config: Lo
 
 
 def roll_is_due(log: LogState, now_ms: int) -> bool:
-    """Return whether the active segment should be closed: because it is too old for the log's settings, or because all
-    of it was deleted. Only closed segments are deleted, so a log without new records would keep it forever.
+    """Return whether the active segment should be closed: because it is too old or too large for the log's settings, or
+    because all of it was deleted. Only closed segments are deleted, so a log without new records would keep it forever.
     """
     active, config = log.active, log.config
     age_ms = now_ms - active.created_ms
@@ -228,6 +228,8 @@ def roll_is_due(log: LogState, now_ms: int) -> bool:
     if config.compacts:
         # The active segment is never compacted.
         due = due or age_ms >= config.max_compaction_lag_ms
+        # It is larger than a segment or a single batch can be if segment.bytes was lowered.
+        due = due or active.size > max(config.segment_bytes, config.max_message_bytes)
     return due and active.size > 0
 
 

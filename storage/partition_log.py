@@ -364,7 +364,7 @@ class PartitionLog:
     # Maintenance.
 
     def roll_if_due(self, now_ms: int) -> None:
-        """Begin a new segment when the active one is too old, or has no visible records left.
+        """Begin a new segment when the active one is too old or too large, or has no visible records left.
 
         Raises DiskFullError, LogOfflineError.
         """

@@ -9,7 +9,7 @@ import pytest
 from ottla.errors import OttlaError
 from ottla.lab.disk import SimDisk
 from ottla.storage.disk_reads import BLOCKING
-from ottla.storage.log_config import LogConfig
+from ottla.storage.log_config import CleanupPolicy, LogConfig
 from ottla.storage.log_maintenance import expired_segments
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.retention import SegmentFacts, expired
@@ -236,3 +236,19 @@ async def test_deletions_that_a_truncation_overtakes_keep_the_new_segments() -> 
     await flush(log)
     disk.crash()
     assert values_of(PartitionLog.open(disk, "t-0", config, clean=False, now_ms=later_ms)) == [b"new"] * 3
+
+
+@pytest.mark.parametrize(("policy", "segments"), [("compact", 2), ("delete", 1)])
+def test_an_idle_compacted_log_rolls_a_segment_that_is_too_large_for_new_settings(
+    policy: CleanupPolicy, segments: int
+) -> None:
+    """Otherwise it would not be compacted before the next append."""
+    log = PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig(cleanup_policy=policy), now_ms=NOW_MS)
+    for _ in range(20):
+        log.append_as_leader(batch(b"v", key=b"k"), 0, NOW_MS)
+    log.reconfigure(LogConfig(cleanup_policy=policy, segment_bytes=log.size_bytes, max_message_bytes=100))
+    log.roll_if_due(NOW_MS)
+    assert len(log.segments) == 1
+    log.reconfigure(LogConfig(cleanup_policy=policy, segment_bytes=500, max_message_bytes=100))
+    log.roll_if_due(NOW_MS)
+    assert len(log.segments) == segments
