@@ -7,15 +7,17 @@ from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.effective_config import broker_value
+from ottla.kraft.metadata.effective_config import ConfigLayers, ConfigSource, broker_value
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 
 log = get_logger("topics")
 
 CREATE_S = 5.0
 _SETTING_PREFIXES = {TRANSACTIONS_TOPIC: "transaction.state.log", SHARE_STATE_TOPIC: "share.coordinator.state.topic"}
+_DEFAULT_SEGMENT_BYTES = {DELAYS_TOPIC: 100 << 20, AUDIT_TOPIC: 100 << 20}
+"""These topics hold much data that compaction cannot remove, so small segments would only mean many files."""
 NO_CONFIGS: Mapping[str, str] = MappingProxyType({})
 
 
@@ -72,7 +74,7 @@ class InternalTopic:
                 configs={
                     "cleanup.policy": "compact",
                     "compression.type": "producer",
-                    "segment.bytes": str(broker_value(layers, f"{prefix}.segment.bytes")),
+                    "segment.bytes": self._segment_bytes(layers, f"{prefix}.segment.bytes"),
                     **configs,
                 },
             )
@@ -89,3 +91,7 @@ class InternalTopic:
             refusal = reply.topics[0].refusal
             if refusal is None or not refusal.retriable:
                 return
+
+    def _segment_bytes(self, layers: ConfigLayers, key: str) -> str:
+        value, source = layers.broker_value(key)
+        return str(_DEFAULT_SEGMENT_BYTES.get(self.name, value)) if source is ConfigSource.DEFAULT else value

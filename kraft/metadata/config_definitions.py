@@ -425,10 +425,11 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=64,
             le=INT32_MAX,
-            description="The segment size of `__consumer_offsets` and `__delayed_records`. It is small so that they "
-            "are compacted and loaded quickly.",
+            description="The segment size with which `__consumer_offsets` is created. It is small so that a new "
+            "coordinator has little to read. Kafka's default is 100 MiB. If it is set, it also applies to "
+            "`__delayed_records` and `__audit_log`, which otherwise have 100 MiB.",
         ),
-    ] = 100 << 20
+    ] = 1 << 20
     producer_id_expiration_ms: Annotated[
         int,
         Meta(

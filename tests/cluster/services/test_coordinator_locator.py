@@ -10,11 +10,13 @@ from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.internal_topic import InternalTopic
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.kraft.metadata.effective_config import REQUIRED_SETTINGS, topic_resource
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.replies import Reply, TopicsCreated
 from ottla.kraft.metadata.requests import ControllerRequest
-from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC
 from ottla.lab.loop import simulate
 from tests.kraft.metadata.lab import Lab
 from tests.support.callers import ANYBODY
@@ -67,6 +69,17 @@ def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
 def test_the_bootstrap_nodes_file_configures_the_offsets_topic() -> None:
     """The file's settings for partitions, replicas and segments were silently ignored."""
     assert made(Lab(3, static=STATIC), comes_at=0) == (7, 3, "12345")
+
+
+@pytest.mark.parametrize(
+    ("topic", "default"), [(OFFSETS_TOPIC, 1 << 20), (DELAYS_TOPIC, 100 << 20), (AUDIT_TOPIC, 100 << 20)]
+)
+def test_only_the_offsets_topic_has_small_segments_by_default(topic: str, default: int) -> None:
+    for lab, size in ((Lab(3), default), (Lab(3, static=STATIC), 12345)):
+        early = StartupTopicCreation(Controller(lab, 0), (1, 2, 3), lab)  # type: ignore[arg-type]
+        admin = AdminService(1, early, lab, {}, None, None, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+        simulate(InternalTopic(admin, topic, configs=REQUIRED_SETTINGS[topic]).create())
+        assert lab.image.config(topic_resource(topic))["segment.bytes"] == str(size)
 
 
 def test_a_group_that_comes_before_the_brokers_waits_for_them() -> None:
