@@ -5,13 +5,25 @@ import base64
 from ottla.kraft.metadata.config_definitions import CLUSTER_ONLY_KEYS
 from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.draft import ControllerResult, Draft
+from ottla.kraft.metadata.effective_config import ConfigSource, topic_resource
 from ottla.kraft.metadata.errors import FeatureUpdateFailedError
 from ottla.kraft.metadata.producer_ids import next_free_id
-from ottla.kraft.metadata.records import CLUSTER, LATEST_METADATA_LEVEL, ClusterId, Config, FeatureLevel, ProducerIds
+from ottla.kraft.metadata.records import (
+    CLUSTER,
+    LATEST_METADATA_LEVEL,
+    SMALL_OFFSETS_SEGMENTS_LEVEL,
+    ClusterId,
+    Config,
+    FeatureLevel,
+    ProducerIds,
+)
 from ottla.kraft.metadata.replies import Done, MetadataLevelUpdated, ProducerIdBlock
 from ottla.kraft.metadata.requests import AllocateProducerIds, Bootstrap, ReadIndex, UpdateMetadataLevel
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 
 PRODUCER_ID_BLOCK = 1000
+OLD_OFFSETS_SEGMENT_BYTES = 100 << 20
+"""The default of `offsets.topic.segment.bytes` up to release 0.4.0."""
 
 
 def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
@@ -65,7 +77,18 @@ def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> Control
         )
     if request.level > current:
         draft.emit(FeatureLevel(metadata_level=request.level))
+    if current < SMALL_OFFSETS_SEGMENTS_LEVEL <= request.level:
+        _lower_offsets_segment_bytes(draft)
     return draft.result(MetadataLevelUpdated(level=request.level))
+
+
+def _lower_offsets_segment_bytes(draft: Draft) -> None:
+    """Give `__consumer_offsets` the present default segment size, if it has the old one and nobody has chosen that."""
+    topic = topic_resource(OFFSETS_TOPIC)
+    size, source = draft.config_layers().broker_value("offsets.topic.segment.bytes")
+    has_old_size = draft.image.config(topic).get("segment.bytes") == str(OLD_OFFSETS_SEGMENT_BYTES)
+    if has_old_size and source is ConfigSource.DEFAULT:
+        draft.emit(Config(resource_type=topic.type, name=topic.name, key="segment.bytes", value=size))
 
 
 def allocate_producer_ids(draft: Draft, request: AllocateProducerIds) -> ControllerResult:

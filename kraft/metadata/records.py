@@ -39,6 +39,8 @@ ROUTES_LEVEL = 5
 """All nodes can relay Raft messages and control requests, also along a route of several nodes."""
 GIVEN_SIZES_LEVEL = 6
 """All nodes cap a stored max.message.bytes or message.max.bytes, so a larger value is stored as it was given."""
+SMALL_OFFSETS_SEGMENTS_LEVEL = 7
+"""No node creates `__consumer_offsets` with segments of 100 MiB by default, so an existing topic is changed."""
 LATEST_METADATA_LEVEL = 7
 
 NO_LEADER = -1

@@ -10,6 +10,7 @@ from ottla.kraft.metadata import cluster_state, replies
 from ottla.kraft.metadata.cluster_state import allocate_producer_ids
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.draft import Draft
+from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.errors import (
     FeatureUpdateFailedError,
     InvalidConfigError,
@@ -20,7 +21,14 @@ from ottla.kraft.metadata.errors import (
     UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import EMPTY_IMAGE
-from ottla.kraft.metadata.records import CLUSTER, LATEST_METADATA_LEVEL, ClusterId, FeatureLevel, ProducerIds
+from ottla.kraft.metadata.records import (
+    CLUSTER,
+    LATEST_METADATA_LEVEL,
+    SMALL_OFFSETS_SEGMENTS_LEVEL,
+    ClusterId,
+    FeatureLevel,
+    ProducerIds,
+)
 from ottla.kraft.metadata.requests import (
     AllocateProducerIds,
     Bootstrap,
@@ -29,6 +37,7 @@ from ottla.kraft.metadata.requests import (
     FenceBroker,
     UpdateMetadataLevel,
 )
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
 from tests.kraft.metadata.lab import Lab
 
 
@@ -85,6 +94,31 @@ def test_a_new_level_needs_brokers_that_support_it_and_allows_its_records(monkey
         lab.register(node_id, max_metadata_level=new)
     assert lab.call(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated).level == new
     Draft(lab.image, random.Random(1), {}, 0).require_level(new, "new records")
+
+
+def offsets_segment_bytes_after_raise(lab: Lab, level: int) -> int:
+    lab.call(UpdateMetadataLevel(level=level), replies.MetadataLevelUpdated)
+    return int(lab.image.config(topic_resource(OFFSETS_TOPIC))["segment.bytes"])
+
+
+def test_an_old_offsets_topic_gets_small_segments_once() -> None:
+    lab, large = Lab(level=SMALL_OFFSETS_SEGMENTS_LEVEL - 2), {"segment.bytes": str(100 << 20)}
+    for topic in (OFFSETS_TOPIC, DELAYS_TOPIC):
+        lab.create(topic, (1, 2, 3), configs=large)
+    assert offsets_segment_bytes_after_raise(lab, SMALL_OFFSETS_SEGMENTS_LEVEL - 1) == 100 << 20
+    assert offsets_segment_bytes_after_raise(lab, SMALL_OFFSETS_SEGMENTS_LEVEL) == 1 << 20
+    assert lab.image.config(topic_resource(DELAYS_TOPIC)) == large
+    lab.configure(topic_resource(OFFSETS_TOPIC), large)
+    assert offsets_segment_bytes_after_raise(lab, LATEST_METADATA_LEVEL) == 100 << 20
+
+
+@pytest.mark.parametrize(
+    ("size", "static"), [(99 << 20, {}), (100 << 20, {"offsets.topic.segment.bytes": "104857600"})]
+)
+def test_the_offsets_topic_keeps_a_segment_size_that_was_chosen(size: int, static: dict[str, str]) -> None:
+    lab = Lab(static=static, level=SMALL_OFFSETS_SEGMENTS_LEVEL - 1)
+    lab.create(OFFSETS_TOPIC, (1, 2, 3), configs={"segment.bytes": str(size)})
+    assert offsets_segment_bytes_after_raise(lab, LATEST_METADATA_LEVEL) == size
 
 
 def test_producer_ids_are_allocated_once() -> None:
