@@ -10,7 +10,13 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import ConfigLayers, ConfigSource, broker_value
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import (
+    AUDIT_TOPIC,
+    DELAYS_TOPIC,
+    OFFSETS_TOPIC,
+    SHARE_STATE_TOPIC,
+    TRANSACTIONS_TOPIC,
+)
 
 log = get_logger("topics")
 
@@ -60,8 +66,9 @@ class InternalTopic:
             # Whatever the defaults for topics are: a lost record could commit one part of a transaction only, or
             # deliver an accepted record again.
             configs |= {"unclean.leader.election.enable": "false", "flush.policy": "sync"}
-        if self.name == TRANSACTIONS_TOPIC:
-            # Each atomic publish leaves a tombstone, which every new coordinator reads.
+        has_default_retention = layers.broker_value("log.cleaner.delete.retention.ms")[1] is ConfigSource.DEFAULT
+        if self.name == TRANSACTIONS_TOPIC or (self.name == OFFSETS_TOPIC and has_default_retention):
+            # Every new coordinator reads the tombstone of each atomic publish, or the marker of each transaction.
             configs["delete.retention.ms"] = "600000"
         factor = broker_value(layers, f"{prefix}.replication.factor")
         image = self._admin.image

@@ -82,6 +82,15 @@ def test_only_the_offsets_topic_has_small_segments_by_default(topic: str, defaul
         assert lab.image.config(topic_resource(topic))["segment.bytes"] == str(size)
 
 
+@pytest.mark.parametrize(("static", "expected"), [({}, "600000"), ({"log.cleaner.delete.retention.ms": "5"}, None)])
+def test_the_offsets_topic_keeps_markers_only_briefly_by_default(static: dict[str, str], expected: str | None) -> None:
+    lab = Lab(3, static=static)
+    early = StartupTopicCreation(Controller(lab, 0), (1, 2, 3), lab)  # type: ignore[arg-type]
+    admin = AdminService(1, early, lab, static, None, None, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+    simulate(InternalTopic(admin, OFFSETS_TOPIC).create())
+    assert lab.image.config(topic_resource(OFFSETS_TOPIC)).get("delete.retention.ms") == expected
+
+
 def test_a_group_that_comes_before_the_brokers_waits_for_them() -> None:
     """Without the wait, the offsets topic had a single replica forever."""
     assert made(Lab(2, static=STATIC), comes_at=5) == (7, 3, "12345")
