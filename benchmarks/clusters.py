@@ -91,6 +91,13 @@ class ProcessCluster:
         """Send SIGKILL and return at once, so that the caller can go on measuring."""
         self._processes[node_id].kill()
 
+    def stop_nodes(self, *node_ids: int) -> None:
+        """Send SIGTERM, and wait until the nodes have ended. Raises TimeoutExpired."""
+        for node_id in node_ids:
+            self._processes[node_id].terminate()
+        for node_id in node_ids:
+            self._processes[node_id].wait(TIMEOUT_S)
+
     def close(self) -> None:
         """Kill all nodes."""
         for process in self._processes.values():
