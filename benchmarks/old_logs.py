@@ -127,7 +127,7 @@ class Cluster:
             partitions = (await self.admin.topics([topic], catch_up=True))[0].partitions
             if not partitions or any(len(partition.isr) < REPLICAS for partition in partitions):
                 return False
-            misplaced = [(topic, each.partition) for each in partitions if each.leader_id != each.replicas[0]]
+            misplaced = [(topic, state.partition) for state in partitions if state.leader_id != state.replicas[0]]
             if misplaced:
                 await self.admin.elect_leaders(misplaced)
             return not misplaced

@@ -28,7 +28,11 @@ CHECKPOINT_ROUND_S = 1.0
 REQUESTS_MAX = 1_000_000
 """The maximum number of produce requests that a node remembers, over all partitions. They take 64 MB."""
 BACKLOG_CHECK_S = 5.0
-"""How often a node looks for closed segments in the internal topics, and measures the backlog of the other logs."""
+"""How often a node measures the backlog of the compacted logs that are not internal."""
+INTERNAL_CHECK_S = 1.0
+"""How often it looks for closed segments in the internal topics. A restarted node then has time to compact them before
+it gets its groups back.
+"""
 INTERNAL_LIMITS = CompactionLimits(keys_max=KEYS_MAX // 8, is_urgent=lambda: True)
 """A new coordinator reads everything that is not compacted yet, so this work is urgent. It runs beside the compaction
 of other logs, so each topic gets a table of only 3 MB for its keys.
@@ -98,9 +102,11 @@ class Housekeeping:
 
     async def _run_internal_compaction(self, topic: str) -> None:
         while True:
-            await asyncio.sleep(min(self._interval_s, BACKLOG_CHECK_S))
-            logs = [each for each in self._replicas.partitions.values() if each.topic == topic]
-            waiting = (each for each in logs if each.log.config.compacts and each.log.dirty_bytes)
+            await asyncio.sleep(min(self._interval_s, INTERNAL_CHECK_S))
+            replicas = [partition for partition in self._replicas.partitions.values() if partition.topic == topic]
+            waiting = (
+                partition for partition in replicas if partition.log.config.compacts and partition.log.dirty_bytes
+            )
             await self._compact_all(waiting, INTERNAL_LIMITS)
 
     async def apply_retention(self) -> None:
@@ -125,8 +131,12 @@ class Housekeeping:
         The work is urgent while these logs have more to compact than at the beginning.
         """
         partitions = in_slices(list(self._replicas.partitions.values()))
-        logs = [each async for each in partitions if each.log.config.compacts and each.topic not in INTERNAL_TOPICS]
-        waiting, backlog = iter(logs), _Backlog(logs)
+        compacted = [
+            partition
+            async for partition in partitions
+            if partition.log.config.compacts and partition.topic not in INTERNAL_TOPICS
+        ]
+        waiting, backlog = iter(compacted), _Backlog(compacted)
         limits = CompactionLimits(is_urgent=lambda: backlog.has_grown)
         async with asyncio.TaskGroup() as tasks:
             measurements = tasks.create_task(backlog.run_measurements())

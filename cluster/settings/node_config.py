@@ -284,7 +284,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         Meta(
             ge=10,
             description="How often logs are checked for segments to delete or compact. Kafka uses 300000 for "
-            "deletion and 15000 for compaction. Internal topics are checked for compaction at least every 5 s.",
+            "deletion and 15000 for compaction. Internal topics are checked for compaction at least every second.",
         ),
     ] = 30_000
     safe_stop_timeout_ms: Annotated[
