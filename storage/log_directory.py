@@ -170,6 +170,7 @@ class LogDirectory:
                 self._remove_later(folder)
             elif _LOG_FOLDER.fullmatch(folder) and folder != METADATA_FOLDER:
                 folders.append(folder)
+        self.recovery.remaining_logs = len(folders)
         # This needs a thread, because after a crash everything since the last checkpoint is read. Changing threads
         # costs more than opening a small log, so each job opens many.
         for first in range(0, len(folders), LOGS_PER_JOB):
@@ -214,6 +215,7 @@ class LogDirectory:
                 raise formats.UnknownFormatError(f"the log {folder} is from a newer release: {error}") from None
             except OttlaError as error:
                 self.failed[folder] = error
+            self.recovery.remaining_logs -= 1
 
     def _open_log(self, folder: str, identity: LogIdentity, config: LogConfig, synced_offset: int) -> None:
         key = LogKey(identity.topic_id, identity.partition)

@@ -60,8 +60,11 @@ class RecoveredLog(NamedTuple):
 class RecoveryProgress(msgspec.Struct):
     """How far the opening of some logs has come. The thread that opens them writes it, and others may read it."""
 
-    folder: str = ""
-    """The log that is being opened."""
+    remaining_logs: int = 0
+    path: str = ""
+    """The segment that was scanned last."""
+    percent: int = 0
+    """How much of that segment is scanned."""
     scanned_bytes: int = 0
     replayed_batches: int = 0
 
@@ -69,6 +72,7 @@ class RecoveryProgress(msgspec.Struct):
         """Read for a scan, and count the bytes. Raises OSError."""
         data = file.read(position, length)
         self.scanned_bytes += len(data)
+        self.path, self.percent = file.path, 100 * (position + len(data)) // max(file.size, 1)
         return data
 
 
@@ -168,7 +172,7 @@ def recover(
 ) -> RecoveredLog:
     """Open the log in `folder`. Raises LogDamagedError, UnreadableFileError, LogOfflineError, OSError."""
     run = _Recovery(SegmentFiles(disk, folder), config, now_ms, repairable, synced_offset, progress)
-    progress.folder, scanned_before = folder, progress.scanned_bytes
+    scanned_before = progress.scanned_bytes
     live, log_start = _find_segments(run)
     run.files.lost_end.load()
     segments = _open_segments(run, live, clean=clean)

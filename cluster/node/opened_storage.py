@@ -58,8 +58,8 @@ async def _log_progress(directory: LogDirectory) -> None:
         progress = directory.recovery
         log.info(
             "recovering logs",
-            folder=progress.folder,
-            opened_logs=len(directory.logs),
-            scanned_bytes=progress.scanned_bytes,
+            remaining_logs=progress.remaining_logs,
+            segment=progress.path,
+            scanned_percent=progress.percent,
             replayed_batches=progress.replayed_batches,
         )

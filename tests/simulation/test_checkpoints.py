@@ -1,15 +1,23 @@
-"""Records that are durable on all in-sync replicas are acknowledged after any sync, without another append."""
+"""Checkpoints hold up no acknowledgement, and a start that has to read much is not repeated."""
 
 import asyncio
+import logging
+from collections.abc import Callable
+from typing import TypeVar
 
 import pytest
+import structlog
+from structlog.testing import capture_logs
 
+from ottla.cluster.node.opened_storage import PROGRESS_EVERY_S
 from ottla.errors import OttlaError
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
+from ottla.storage import log_checkpoint
 from tests.simulation.brokers import TOPIC, create_topic, leader_of, produce_once, until_in_sync
 from tests.support.seeds import seeds
 
+T = TypeVar("T")
 PARTITIONS = 4
 RECORDS = 60
 
@@ -58,4 +66,31 @@ async def test_a_checkpoint_that_syncs_first_holds_up_no_acknowledgement(seed: i
         for partition in range(PARTITIONS):
             tasks.create_task(_produce(cluster, partition))
     housekeeping.cancel()
+    await cluster.stop()
+
+
+@pytest.mark.virtual_time
+async def test_a_long_start_logs_its_progress_and_then_takes_a_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = SimCluster(0, 1)
+    cluster.start_all()
+    await create_topic(cluster, cluster.stream("admin"), 1, min_isr=1)
+    await until(lambda: _is_led(cluster, 0), 10, "a leader that serves")
+    await _produce(cluster, 0)
+    node, folder = cluster.node(1), f"{TOPIC}-0"
+    await node.kill()
+    assert log_checkpoint.load(node.disk, folder) is None
+
+    async def slow_work(job: Callable[[], T]) -> T:
+        result = job()
+        await asyncio.sleep(1.5 * PROGRESS_EVERY_S)
+        return result
+
+    monkeypatch.setattr(node.disk, "work", slow_work)
+    cluster.recovery_cost_max = RECORDS - 1
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.INFO))
+    with capture_logs() as lines:
+        node.start()
+        await until(lambda: log_checkpoint.load(node.disk, folder) is not None, 15, "a checkpoint")
+    (line,) = [line for line in lines if line["event"] == "recovering logs"]
+    assert (line["segment"].partition("/")[0], line["scanned_percent"], line["remaining_logs"]) == (folder, 100, 0)
     await cluster.stop()
