@@ -2,17 +2,22 @@
 
 import logging
 import sys
+import traceback
 from collections import deque
+from dataclasses import dataclass
 from typing import Any
 
 import structlog
 
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, LINES_MAX
 from ottla.common.node_log import get_logger
 
 log = get_logger("node")
 
 _LEVELS = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 LINE_KEPT_MAX = 2000
+LIBRARY_TEXT_MAX = 4000
+"""The longest message or traceback of a library. It may quote what a client has sent."""
 RECENT_LINES: deque[str] = deque(maxlen=300)
 """The last lines of this process's log, for `ottla cluster report`."""
 
@@ -57,20 +62,57 @@ def _remember_line(_logger: object, _level: str, line: Any) -> Any:
     return line
 
 
+@dataclass
+class _Window:
+    """Counts the records of a library's logger since a wall-clock time."""
+
+    began_s: float
+    records: int = 0
+
+
 class _StructlogHandler(logging.Handler):
-    """Writes the records of Python's logging as structured lines of this node."""
+    """Writes the records of Python's logging as structured lines of this node.
+
+    A client may be able to make a library log, so each of their loggers gets only a few lines a minute. Libraries also
+    log from threads, where a `RateLimitedLogger` does not work. `logging` holds a lock around `emit`.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._windows: dict[str, _Window] = {}
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write one record. asyncio writes several lines at once; the first one says what happened."""
-        event, _, details = record.getMessage().partition("\n")
-        fields = {"details": details} if details else {}
-        # Lines of our own package do not need the logger's name.
+        fields: dict[str, object] = {}
         if record.name.partition(".")[0] != "ottla":
+            window = self._windows.setdefault(record.name, _Window(record.created))
+            if abs(record.created - window.began_s) >= LASTING_S:
+                if window.records > LINES_MAX:
+                    fields["dropped_lines"] = window.records - LINES_MAX
+                window = self._windows[record.name] = _Window(record.created)
+            window.records += 1
+            if window.records > LINES_MAX:
+                return
             fields["logger"] = record.name
-        log.log(record.levelno, event, exc_info=record.exc_info, **fields)
+        event, _, details = _shortened(record.getMessage()).partition("\n")
+        if details:
+            fields["details"] = details
+        if record.exc_info and record.exc_info[1] is not None:
+            fields["exception"] = _shortened("".join(traceback.format_exception(record.exc_info[1])).rstrip())
+        log.log(record.levelno, event, **fields)
+
+
+def _shortened(text: str) -> str:
+    """Leave out the middle of a long text. A traceback has its most useful lines at the end."""
+    half = LIBRARY_TEXT_MAX // 2
+    return text if len(text) <= LIBRARY_TEXT_MAX else f"{text[:half]} ... {text[-half:]}"
 
 
 def _should_log(record: logging.LogRecord) -> bool:
-    """Whether to keep a record. grpc.aio reports a client that left before its answer as a bug, with a traceback."""
+    """Whether to keep a record of grpcio.
+
+    It reports a client that left before its answer as a bug, with a traceback. It also logs each header that is not
+    UTF-8, before any login and with its value, which may be a password.
+    """
     error = record.exc_info[1] if record.exc_info else None
-    return not str(error).startswith('Failed "execute_batch"')
+    return not isinstance(error, UnicodeDecodeError) and not str(error).startswith('Failed "execute_batch"')

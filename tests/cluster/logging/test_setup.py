@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from ottla.cluster.logging.rate_limited_logger import LINES_MAX
+from ottla.cluster.logging.setup import LIBRARY_TEXT_MAX
 from tests.support.timeouts import LIMIT_S
 
 # Mimics how grpc.aio logs a handler's exception, and its own exception when the client of a response is gone.
@@ -84,3 +86,31 @@ def test_a_fatal_node_error_is_logged_as_json(tmp_path: Path) -> None:
     *_, last = map(json.loads, done.stderr.splitlines())
     assert last["event"] == "node exits"
     assert "log.dir" in last["reason"]
+
+
+FLOOD = """
+import logging
+from ottla.cluster.logging.setup import configure
+configure("info", "json")
+try:
+    (b"\\xff" * 3500).decode()
+except UnicodeDecodeError:
+    logging.getLogger("grpc._cython.cygrpc").exception("Invalid encoding on %s", b"a password")
+for number in range(1000):
+    logging.getLogger("library").error("%s\\n%s", "x" * 10**4, "y" * 10**4, exc_info=ValueError("z" * 10**4))
+logging.getLogger("other").error("another library")
+later = logging.makeLogRecord({"name": "library", "levelno": logging.ERROR, "msg": "an hour later"})
+later.created += 3600
+logging.getLogger("library").handle(later)
+"""
+
+
+def test_no_library_can_flood_the_log() -> None:
+    said = subprocess.run(
+        [sys.executable, "-c", FLOOD], capture_output=True, text=True, timeout=LIMIT_S, check=True
+    ).stderr
+    assert "a password" not in said
+    *flood, other, later = map(json.loads, said.splitlines())
+    assert len(flood) == LINES_MAX
+    assert max(map(len, said.splitlines())) < 4 * LIBRARY_TEXT_MAX
+    assert (other["event"], later["event"], later["dropped_lines"]) == ("another library", "an hour later", 990)
