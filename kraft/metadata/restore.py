@@ -106,6 +106,9 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
                 f"the cluster is not empty: it has {counted(len(names), 'topic')}, such as {names[0]!r}; stop its "
                 "clients and delete the topics, or restore one topic with --topic"
             )
+        for topic in topics:
+            # Whoever can write to the object store chooses these names, and they become the names of folders.
+            check_new_name(topic.name)
         draft.emit(state)
         # The cluster's own restore points lack these topics, so the next one is due.
         draft.emit(r.LastRestorePoint(loss_reports=image.last_restore_point.loss_reports))
