@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ottla.cluster.counters import TlsCounters
+from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.listeners.connection_gate import ConnectionGate
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.access.first_admin import has_first_admin
@@ -17,6 +18,7 @@ from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
 from ottla.cluster.settings.sasl_mechanisms import sasl_settings
 from ottla.cluster.settings.security_protocols import (
     SecurityProtocol,
+    insecure_listeners,
     listener_config,
     refuse_insecure_listeners,
     security_protocols,
@@ -57,13 +59,21 @@ class NodeSecurity:
             or config.audit_log_destination in ("file", "topic")
         )
         """Whether the node has any security setting."""
-        self._warn_of_open_peers(config)
+        if self.access_controls:
+            self._check_peer_listener(config)
 
-    def _warn_of_open_peers(self, config: NodeConfig) -> None:
-        """The image allows insecure listeners, so a forgotten peer listener does not stop the node."""
-        peer = listeners(config)[PEER]
-        is_open = not (self._protocols[PEER].uses_tls or is_loopback(peer.host))
-        if is_open and self.access_controls:
+    def _check_peer_listener(self, config: NodeConfig) -> None:
+        """Refuse an open peer listener, or warn of it if the operator has allowed it. Raises ConfigurationError."""
+        peer, reason = listeners(config)[PEER], insecure_listeners(config).get(PEER)
+        if reason is None or is_loopback(peer.host):
+            return
+        if config.is_insecure_by_image:
+            raise ConfigurationError(
+                f"PEER://{peer.address} {reason}, so anyone who can reach it could bypass this node's logins and ACLs. "
+                "Add PEER:SSL to listener.security.protocol.map (docs/guides/tls.md); on a network that you trust, set "
+                "OTTLA_ALLOW_INSECURE_LISTENERS=true"
+            )
+        if not self._protocols[PEER].uses_tls:
             log.warning(
                 "the peer listener has no TLS: anyone who can reach it has full access without logging in",
                 address=peer.address,

@@ -9,7 +9,11 @@ from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.request_access import THE_CLUSTER
+from ottla.cluster.security.authorization.requirements import STORE_CHANGE
+from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.common.secret import HIDDEN
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.client_metrics import describe_client_metrics
 from ottla.kraft.metadata.configs import normalised
@@ -27,6 +31,7 @@ from ottla.kraft.metadata.errors import BrokerNotRegisteredError, InvalidRequest
 from ottla.kraft.metadata.group_config import describe_group
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
+from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.requests import NewTopic, ReadIndex
 from ottla.kraft.metadata.topic_roles import rules_of
 from ottla.kraft.metadata_cache import Metadata
@@ -110,16 +115,21 @@ class MetadataView:
                 f"the ACLs have changed while node {self._node_id} had no contact with the controller: try again"
             )
 
-    def configs(self, resource: ConfigResource) -> list[EffectiveValue]:
+    def configs(self, caller: Caller, resource: ConfigResource) -> list[EffectiveValue]:
         """Return every key of a resource with its value and source. Raises UnknownTopicError and similar errors.
 
-        For unknown groups and client metrics subscriptions it returns the values that would apply.
+        For unknown groups and client metrics subscriptions it returns the values that would apply. The URL of the
+        object store is hidden from a caller who may not change it.
         """
         layers = self.settings_layers(resource)
         if resource.type == ResourceType.TOPIC:
             return describe_topic(layers)
         if resource.type == ResourceType.BROKER:
-            return describe_broker(layers)
+            may_see_url = self._authorizer.allows(caller, STORE_CHANGE, *THE_CLUSTER)
+            return [
+                _hidden(setting) if setting.key == URL_KEY and not may_see_url else setting
+                for setting in describe_broker(layers)
+            ]
         if not resource.name:
             raise InvalidRequestError("a group or a client metrics subscription needs a name")
         own = self.current_image().config(resource)
@@ -181,3 +191,8 @@ class MetadataView:
     def own_settings_layers(self) -> ConfigLayers:
         """Return the settings of this node: cluster-wide, for this broker, and from its configuration file."""
         return config_layers(self.image, node_id=self._node_id, static=self._static)
+
+
+def _hidden(setting: EffectiveValue) -> EffectiveValue:
+    synonyms = tuple(synonym._replace(value=synonym.value and HIDDEN) for synonym in setting.synonyms)
+    return structs.replace(setting, value=setting.value and HIDDEN, synonyms=synonyms)

@@ -138,6 +138,13 @@ def _unread_configuration(
             )
 
 
+def is_set_by_image(key: str, given: Sequence[GivenSetting]) -> bool:
+    """Return whether only the image's own file sets a key. That file is recognised by its path and its listeners."""
+    image_files = {setting.origin for setting in given if setting.key == "listeners" and _is_from_image(setting)}
+    origins = {setting.origin for setting in given if setting.key == key}
+    return bool(origins) and origins <= image_files
+
+
 def _is_from_image(setting: GivenSetting) -> bool:
     return setting.key in ("listeners", "log.dir") and (setting.origin, setting.value) in _IMAGE_SETTINGS
 

@@ -16,7 +16,7 @@ from ottla.cluster.security.tls.tls_settings import SECRET_TEXT, TlsSettings
 from ottla.cluster.settings.data_directory import NodeFiles, refuse_kafka_data
 from ottla.cluster.settings.kafka_spellings import converted_value, resolve_spellings
 from ottla.cluster.settings.kafka_translation import Translation, describes_kafka_node, translate
-from ottla.cluster.settings.kafka_variables import DEFAULT_LOG_DIR, with_kafka_variables
+from ottla.cluster.settings.kafka_variables import DEFAULT_LOG_DIR, is_set_by_image, with_kafka_variables
 from ottla.cluster.settings.listener_overrides import LISTENER_KEYS, replaced_by, split_override
 from ottla.cluster.settings.masking_rules import parse_masking_rules
 from ottla.cluster.settings.sources import (
@@ -28,7 +28,7 @@ from ottla.cluster.settings.sources import (
     from_environment,
     from_file,
 )
-from ottla.common.secret import Secret, without_url_logins
+from ottla.common.secret import Secret, without_url_secrets
 from ottla.common.setting_names import intended_key
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
@@ -492,6 +492,8 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
     """Sentences about other settings that do not apply as they were given."""
     translation: Translation | None = None
     """Set if the settings were written for Kafka."""
+    is_insecure_by_image: bool = False
+    """Whether `allow.insecure.listeners` comes from the image's own file, and not from the operator."""
     nodes_on_host: int = 1
     """How many nodes `ottla server --nodes` runs with these settings."""
 
@@ -501,10 +503,10 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         return not self.controller_quorum_voters
 
     def public_settings(self) -> dict[str, str]:
-        """Return the start-up settings as text by key, without secrets and without the logins in URLs."""
+        """Return the start-up settings as text by key, without secrets and without the logins and queries of URLs."""
         values = {key: getattr(self, field.name) for key, field in _FIELDS.items()}
         return {
-            key: without_url_logins(as_text(value)) for key, value in values.items() if not isinstance(value, Secret)
+            key: without_url_secrets(as_text(value)) for key, value in values.items() if not isinstance(value, Secret)
         }
 
     def for_listener(self, name: str, without: tuple[str, ...] = ()) -> "NodeConfig":
@@ -523,6 +525,7 @@ NOT_KEYS = {
     "ignored.keys",
     "warnings",
     "translation",
+    "is.insecure.by.image",
     "nodes.on.host",
 }
 """The fields of `NodeConfig` that are not settings themselves."""
@@ -587,7 +590,13 @@ def load(
     config = _assemble(values | {"log.dir": combined.log_dir})
     refuse_kafka_data(files, config.log_dir)
     warnings += combined.warnings
-    return msgspec.structs.replace(config, ignored_keys=(*ignored,), warnings=(*warnings,), translation=translation)
+    return msgspec.structs.replace(
+        config,
+        ignored_keys=(*ignored,),
+        warnings=(*warnings,),
+        translation=translation,
+        is_insecure_by_image=is_set_by_image("allow.insecure.listeners", given),
+    )
 
 
 def known_keys() -> list[str]:

@@ -5,11 +5,12 @@ import re
 HIDDEN = "[hidden]"
 """The text that replaces a secret in dumps and messages."""
 _URL_LOGIN = re.compile(r"://[^/\s]*@")
+_URL_QUERY = re.compile(r"(://[^?\s]*\?)\S+")
 
 
-def without_url_logins(text: str) -> str:
-    """Hide the user and password of each URL in a text."""
-    return _URL_LOGIN.sub(f"://{HIDDEN}@", text)
+def without_url_secrets(text: str) -> str:
+    """Hide the user, the password and the query of each URL in a text."""
+    return _URL_QUERY.sub(rf"\1{HIDDEN}", _URL_LOGIN.sub(f"://{HIDDEN}@", text))
 
 
 class Secret:

@@ -5,11 +5,12 @@ from uuid import UUID
 import msgspec
 
 from ottla.cluster.security.authorization.authorizer import Authorizer
-from ottla.cluster.security.authorization.requirements import CLUSTER, GROUP, TOPIC
+from ottla.cluster.security.authorization.requirements import CLUSTER, GROUP, STORE_CHANGE, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.acls import CLUSTER_NAME
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.remote_config import URL_KEY
 
 HIDDEN = "You do not have permission to see the details."
 _CONFIG_OWNERS = {r.ResourceType.TOPIC: TOPIC, r.ResourceType.GROUP: GROUP}
@@ -66,7 +67,9 @@ class RecordTexts:
         name = CLUSTER_NAME if kind is CLUSTER else record.name
         if not self._authorizer.allows(self._caller, "DescribeConfigs", kind, name):
             return HIDDEN
-        # No key that the controller accepts has a secret value.
+        if record.key == URL_KEY and not self._authorizer.allows(self._caller, STORE_CHANGE, kind, name):
+            return HIDDEN
+        # No other key that the controller accepts has a secret value.
         change = f"{record.key} removed" if record.value is None else f"{record.key}={record.value}"
         return f"{record.resource_type.name.lower()} {record.name or '<default>'}: {change}"
 

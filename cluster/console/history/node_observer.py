@@ -24,7 +24,7 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.setup import RECENT_LINES
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.common.prometheus import render
-from ottla.common.secret import without_url_logins
+from ottla.common.secret import without_url_secrets
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 REPLY_VALUES_MAX = 500_000
@@ -84,7 +84,7 @@ class NodeObserver:
         config = self.node.config
         # The text of a `Secret` does not contain it.
         settings = {field.encode_name: str(getattr(config, field.name)) for field in msgspec.structs.fields(config)}
-        settings = {key: without_url_logins(value) for key, value in settings.items()}
+        settings = {key: without_url_secrets(value) for key, value in settings.items()}
         settings |= {f"cluster:{key}": value for key, value in self.node.metadata.image.cluster_config.items()}
         metrics = await render(await self.node.metrics.families(""), openmetrics=False)
         return NodeSupportFiles(settings, b"".join(metrics).decode(), list(RECENT_LINES))

@@ -16,6 +16,7 @@ from ottla.cluster.security.authentication.tokens import SigningKey, key_id_of, 
 from ottla.common.clock import Clock, real_time
 from ottla.common.http_connection import http_connection
 from ottla.common.node_log import get_logger
+from ottla.common.secret import without_url_secrets
 
 log = get_logger("security")
 
@@ -65,7 +66,8 @@ class TokenVerifier:
             except (OSError, ValueError, HTTPException) as error:
                 if not self._has_failed:
                     reason = str(error) or "no answer in time"
-                    log.warning("token keys cannot be read", url=_shown(self._settings.jwks_url), reason=reason)
+                    url = without_url_secrets(self._settings.jwks_url)
+                    log.warning("token keys cannot be read", url=url, reason=reason)
                 self._has_failed = True
             else:
                 self._has_failed = False
@@ -91,11 +93,6 @@ def _first_keys(url: str) -> Mapping[str, SigningKey]:
             "P-256 key, with a kid"
         )
     return keys
-
-
-def _shown(url: str) -> str:
-    """Return a URL without its query, which may contain a secret."""
-    return url.partition("?")[0]
 
 
 def read_key_set(url: str) -> Mapping[str, SigningKey]:

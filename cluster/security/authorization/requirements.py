@@ -92,7 +92,8 @@ REQUIRED: Mapping[str, Requirement] = {
     ),
     STORE_CHANGE: _ALTER_CLUSTER._replace(
         note="To change `remote.storage.url`, `backup.*` or `restore.*`, a client needs cluster ALTER in addition to "
-        "ALTER_CONFIGS, because it could get all records and credentials, or delete the backup."
+        "ALTER_CONFIGS, because it could get all records and credentials, or delete the backup. Without "
+        "cluster ALTER, the URL is described as `[hidden]`."
     ),
     INTERNAL_CHANGE: _ALTER_CLUSTER._replace(
         note="To create, extend or delete an internal topic, such as `__audit_log`, a client needs cluster ALTER in "

@@ -18,6 +18,7 @@ from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import AllocateProducerIds
 from ottla.kraft.metadata_cache import MetadataCache
+from tests.support.callers import ANYBODY
 
 COUNT = 3
 
@@ -63,11 +64,11 @@ def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> 
         1, nothing, MetadataCache(image), {}, begun, nothing, authorizer=AllowAll(), check_store=AsyncMock()
     )
     assert [admin.config_resources(kind) for kind in kinds] == [["a", "b"], ["m"], []]
-    values = {each.key: each.value for each in admin.configs(ConfigResource(ResourceType.GROUP, "a"))}
+    values = {each.key: each.value for each in admin.configs(ANYBODY, ConfigResource(ResourceType.GROUP, "a"))}
     assert values[SESSION] == "50001"
     for kind in kinds[:2]:
         with pytest.raises(InvalidRequestError, match="needs a name"):
-            admin.configs(ConfigResource(kind, ""))
+            admin.configs(ANYBODY, ConfigResource(kind, ""))
 
 
 @pytest.mark.virtual_time

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.data_directory import KAFKA_VOLUMES
 from ottla.cluster.settings.endpoints import advertised, listeners
 from ottla.cluster.settings.node_config import NodeConfig
@@ -246,6 +248,19 @@ def test_one_of_several_brokers_is_refused_with_settings_that_work(sign: dict[st
     for_one, for_three = map(suggested_lines, container.refusal(variables).split("To run three"))
     assert container.load(variables | for_one).controller_quorum_voters.count("@") == 1
     assert container.load(variables | for_three).controller_quorum_voters.count("@") == 3
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [{"OTTLA_AUTHORIZER_CLASS_NAME": "standard"}, {"OTTLA_LISTENER_SECURITY_PROTOCOL_MAP": "GRPC:SASL_PLAINTEXT"}],
+)
+def test_the_image_does_not_allow_an_open_peer_listener_beside_logins_or_acls(variables: dict[str, str]) -> None:
+    container, node = Container(), {"OTTLA_NODE_ID": "1", "OTTLA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9190"}
+    NodeSecurity(container.load(node))
+    with pytest.raises(ConfigurationError, match=r"PEER:.* has no encryption.*OTTLA_ALLOW_INSECURE_LISTENERS"):
+        NodeSecurity(container.load(node | variables))
+    NodeSecurity(container.load(node | variables | {"OTTLA_ALLOW_INSECURE_LISTENERS": "true"}))
+    NodeSecurity(container.load(node | variables | {"OTTLA_LISTENERS": "GRPC://0.0.0.0:9090,PEER://127.0.0.1:9190"}))
 
 
 def test_a_broker_with_zookeeper_and_sasl_is_refused() -> None:

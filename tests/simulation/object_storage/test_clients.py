@@ -29,10 +29,11 @@ from ottla.cluster.security.audit.events import AuditEvent
 from ottla.cluster.settings.node_config import load
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.acls import Operation
-from ottla.kraft.metadata.records import RemoteLogRecord
+from ottla.kraft.metadata.records import Config, RemoteLogRecord, ResourceType
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.v1 import admin_pb2, messaging_pb2
+from ottla.wire.messages import describe_configs
 from ottla.wire.messages import incremental_alter_configs as kafka
 from tests.cluster.security.authorization.secured import (
     BOOTSTRAP,
@@ -275,6 +276,21 @@ async def test_the_wait_for_a_restore_shows_problems_and_ends(own_url: str, caps
         status = await follow_restore(admin, json=False)
         assert "the store answered 503" in capsys.readouterr().err
         assert (status.downloading_partitions, status.depends_on_source) == (0, not own_url)
+
+
+async def test_the_settings_show_the_url_only_to_those_who_may_change_it() -> None:
+    async with secured_node() as node, Admin(BOOTSTRAP) as admin:
+        await node.set_acls(EVERYTHING)
+        await admin.alter_configs(ALL_BROKERS, set_={URL_KEY: URL})
+        record = Config(resource_type=ResourceType.BROKER, name="", key=URL_KEY, value=URL)
+        broker = describe_configs.DescribeConfigsResource(resource_type=4, resource_name="1", configuration_keys=None)
+        request = describe_configs.DescribeConfigsRequest(resources=(broker,), include_synonyms=True)
+        for acls in (EVERYTHING, [allow(Operation.DESCRIBE_CONFIGS, CLUSTER)]):
+            await node.set_acls(acls)
+            in_console = RecordTexts(node.broker.image, node.broker.authorizer, ANYBODY).describe_record(record)
+            for answer in (await admin.configs(ALL_BROKERS), await node.call(request), in_console):
+                assert URL_KEY in str(answer) or answer == HIDDEN
+                assert (URL in str(answer)) == (acls is EVERYTHING)
 
 
 async def test_a_backup_that_never_worked_is_overdue_and_its_details_need_a_right() -> None:

@@ -61,16 +61,18 @@ class KafkaConfigs:
         self._node_id = node_id
         self._static_config = own
 
-    async def describe(self, _client: Client, request: DescribeConfigsRequest) -> DescribeConfigsResponse:
+    async def describe(self, client: Client, request: DescribeConfigsRequest) -> DescribeConfigsResponse:
         """Answer DescribeConfigs."""
-        results = await map_in_pieces(request.resources, lambda resource: self._describe(resource, request))
+        results = await map_in_pieces(request.resources, lambda resource: self._describe(client, resource, request))
         return DescribeConfigsResponse(results=tuple(results))
 
-    def _describe(self, requested: DescribeConfigsResource, request: DescribeConfigsRequest) -> DescribeConfigsResult:
+    def _describe(
+        self, client: Client, requested: DescribeConfigsResource, request: DescribeConfigsRequest
+    ) -> DescribeConfigsResult:
         result = DescribeConfigsResult(resource_type=requested.resource_type, resource_name=requested.resource_name)
         try:
             resource = _resource(requested.resource_type, requested.resource_name)
-            entries = self._entries(resource, request)
+            entries = self._entries(client, resource, request)
         except OttlaError as error:
             result.error_code, result.error_message = error.code, str(error)
             return result
@@ -79,9 +81,9 @@ class KafkaConfigs:
         return result
 
     def _entries(
-        self, resource: ConfigResource, request: DescribeConfigsRequest
+        self, client: Client, resource: ConfigResource, request: DescribeConfigsRequest
     ) -> list[DescribeConfigsResourceResult]:
-        entries = [shown(resource, setting, request) for setting in self._admin.configs(resource)]
+        entries = [shown(resource, setting, request) for setting in self._admin.configs(client.caller, resource)]
         if resource == broker_resource(self._node_id):
             retention_ms = broker_value(self._admin.settings_layers(resource), "log.retention.ms")
             hours = -1 if retention_ms < 0 else math.ceil(retention_ms / HOUR_MS)

@@ -145,6 +145,12 @@ def test_insecure_listeners_stay_on_loopback(listener: str, settings: str, said:
         refuse_insecure_listeners(config)
 
 
+def test_the_public_settings_hide_the_login_and_the_query_of_a_url() -> None:
+    key = "sasl.oauthbearer.jwks.endpoint.url"
+    config = load(None, {}, [f"{key}=https://ann:secret@id.example/keys?token=secret&v=2"])
+    assert config.public_settings()[key] == "https://[hidden]@id.example/keys?[hidden]"
+
+
 def test_the_days_until_expiry_are_a_metric(tmp_path: Path) -> None:
     now = datetime.now(UTC).replace(microsecond=0)
     counters = security(new_certificates(tmp_path, now=now)).tls_counters

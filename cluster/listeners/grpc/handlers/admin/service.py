@@ -347,14 +347,14 @@ class GrpcAdmin:
 
     # Settings and client quotas.
 
-    async def DescribeConfigs(self, request: pb.DescribeConfigsRequest, _call: Call) -> pb.DescribeConfigsResponse:
+    async def DescribeConfigs(self, request: pb.DescribeConfigsRequest, call: Call) -> pb.DescribeConfigsResponse:
         """Describe the settings of resources with their sources."""
         response = pb.DescribeConfigsResponse()
         await self._admin.refresh_topics(
             resource.name for resource in request.resources if resource.type == pb.RESOURCE_TYPE_TOPIC
         )
         for resource in request.resources:
-            response.resources.append(self._described(resource))
+            response.resources.append(self._described(call, resource))
             # Each resource takes a third of a millisecond, and a cluster may have thousands.
             await asyncio.sleep(0)
         return response
@@ -397,9 +397,9 @@ class GrpcAdmin:
         changed = zip(request.changes, outcomes, strict=True)
         return pb.AlterClientQuotasResponse(quotas=await map_in_pieces(changed, configs.altered_quota))
 
-    def _described(self, resource: pb.ConfigResource) -> pb.DescribedConfigs:
+    def _described(self, call: Call, resource: pb.ConfigResource) -> pb.DescribedConfigs:
         try:
-            values = self._admin.configs(configs.config_resource(resource))
+            values = self._admin.configs(call.caller, configs.config_resource(resource))
         except OttlaError as error:
             return pb.DescribedConfigs(resource=resource, error=to_proto(error))
         return pb.DescribedConfigs(resource=resource, entries=[configs.config_entry(value) for value in values])
