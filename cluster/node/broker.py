@@ -196,7 +196,13 @@ class Broker:
         self.router: Router = Router(
             self.node_id, environment.network, self.links, self.metadata, self.clock, lambda: self.lease.health
         )
-        self.rpc = PeerRpc(self.node_id, environment.network, self.addresses, self.router.find_request_route)
+        self.rpc = PeerRpc(
+            self.node_id,
+            environment.network,
+            self.addresses,
+            self.router.find_request_route,
+            lambda: self.image.metadata_level,
+        )
         self.controller_location = ControllerLocator(self.driver, self.links)
         self.quorum_port = QuorumPort(self.driver, self.links)
         self.quorum = QuorumService(

@@ -39,8 +39,7 @@ PORT = "TcpPort"
 PORT_TIMEOUT_S = 1.0
 REQUEST_STREAMS = frozenset(traffic.value for traffic in TrafficClass)
 WITH_RECORDS = frozenset({"Publish", "PublishConditional", "StoreDelayed"})
-"""These requests have a request stream of their own. A peer stops reading it when they fill their share of its memory,
-but may need other requests to answer them, such as VerifyTransaction. On one stream, two nodes could deadlock."""
+"""While the metadata level lacks the traffic class RECORDS, these requests use a second stream of the class CLIENTS."""
 OVER_GRPC = frozenset({"Replicate"})
 BLOCKED_S = 60.0
 """Time until TCP is tried again after a peer's TCP port was unreachable."""
@@ -114,16 +113,18 @@ class NodeNetwork:
         if method == INTRODUCE:
             # The two nodes may not know each other yet, and streams require that they do.
             return await self.grpc.call(peer, method, request, timeout_s)
-        stream = self._request_stream(peer, traffic, with_records=method in WITH_RECORDS)
+        stream = self._request_stream(
+            peer, traffic, with_records=traffic is TrafficClass.CLIENTS and method in WITH_RECORDS
+        )
         return await stream.call(method, request, timeout_s)
 
-    async def connect_standby(self, peer: Peer) -> None:
+    async def connect_standby(self, peer: Peer, metadata_level: int) -> None:
         """Make the connections that this node needs if the peer becomes its leader. Raises PeerGoneError."""
         for method in OVER_GRPC:
             await self.grpc.connect_ahead(peer, method)
         for traffic in TrafficClass:
-            self._request_stream(peer, traffic).ensure_open()
-        self._request_stream(peer, TrafficClass.CLIENTS, with_records=True).ensure_open()
+            sent_as = traffic.at_level(metadata_level)
+            self._request_stream(peer, sent_as, with_records=sent_as is not traffic).ensure_open()
 
     def _request_stream(self, peer: Peer, traffic: TrafficClass, *, with_records: bool = False) -> RequestStream:
         if self._closed:

@@ -49,7 +49,7 @@ class Router:
     def find_request_route(self, node_id: int, traffic: TrafficClass) -> Route:
         """Return the nodes that relay requests to a node. All avoid a silent link, and those of clients any bad one."""
         health, image = self._health(), self._metadata.image
-        if traffic is TrafficClass.CLIENTS and health.degradations and image.metadata_level >= RELAY_LEVEL:
+        if traffic is not TrafficClass.CONTROL and health.degradations and image.metadata_level >= RELAY_LEVEL:
             peers = (peer for peer, broker in image.brokers.items() if not broker.fenced and peer != self._node_id)
             if (relay := health.present().relay(self._node_id, node_id, peers)) is not None:
                 return (relay,)

@@ -120,7 +120,9 @@ class PeerRpc:
         network: PeerNetwork,
         addresses: AddressBook,
         find_route: Callable[[int, TrafficClass], Route],
+        metadata_level: Callable[[], int],
     ) -> None:
+        self._metadata_level = metadata_level
         self.node_id = node_id
         self._network = network
         self._addresses = addresses
@@ -147,12 +149,10 @@ class PeerRpc:
     async def send(self, node: int | Peer, method: RpcMethod[Any, Any], request: object, timeout_s: float) -> bytes:
         """Return another node's reply. Raises PeerGoneError if there is none, for any reason."""
         data = msgspec.msgpack.encode(request)
-        node_id = _id_of(node)
-        if route := self.find_route(node_id, method.traffic):
-            return await self._send_along(
-                route, RelayRequest(node_id, method.name, data, timeout_s, traffic=method.traffic)
-            )
-        return await self._send_directly(node, method.name, data, timeout_s, method.traffic)
+        node_id, traffic = _id_of(node), method.traffic.at_level(self._metadata_level())
+        if route := self.find_route(node_id, traffic):
+            return await self._send_along(route, RelayRequest(node_id, method.name, data, timeout_s, traffic=traffic))
+        return await self._send_directly(node, method.name, data, timeout_s, traffic)
 
     async def handle_rpc(self, request: RelayRequest) -> bytes:
         """Relay a request along the route that its sender has chosen. Raises PeerGoneError."""

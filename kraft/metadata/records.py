@@ -41,6 +41,8 @@ GIVEN_SIZES_LEVEL = 6
 """All nodes cap a stored max.message.bytes or message.max.bytes, so a larger value is stored as it was given."""
 SMALL_OFFSETS_SEGMENTS_LEVEL = 7
 """No node creates `__consumer_offsets` with segments of 100 MiB by default, so an existing topic is changed."""
+RECORDS_CLASS_LEVEL = 7
+"""All nodes accept and relay requests of the traffic class RECORDS."""
 LATEST_METADATA_LEVEL = 7
 
 NO_LEADER = -1

@@ -48,7 +48,7 @@ ID_CHECK_SHARE = 0.1
 
 
 STORE_DELAYED: RpcMethod[DelayedBatches, CommittedBatches] = RpcMethod(
-    "StoreDelayed", DelayedBatches, CommittedBatches, TrafficClass.CLIENTS
+    "StoreDelayed", DelayedBatches, CommittedBatches, TrafficClass.RECORDS
 )
 """Sent to the leader of a partition of `__delayed_records`."""
 

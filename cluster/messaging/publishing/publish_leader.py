@@ -59,7 +59,7 @@ class PublishBatches(msgspec.Struct, frozen=True, array_like=True):
 
 
 PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
-    "Publish", PublishBatches, CommittedBatches, TrafficClass.CLIENTS
+    "Publish", PublishBatches, CommittedBatches, TrafficClass.RECORDS
 )
 """Sent to the leader of a partition."""
 
