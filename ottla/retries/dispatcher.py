@@ -377,11 +377,6 @@ class Dispatcher:
         return self._engine.waiting_for_retry * WAITING_BYTES + self._engine.key_bytes
 
     @property
-    def has_retries(self) -> bool:
-        """Whether records wait in the retry log, or in memory until they are due."""
-        return bool(self._engine.waiting_for_retry) or self._engine.next_due_ms < NEVER_MS
-
-    @property
     def room(self) -> int:
         """How many more records the dispatcher accepts."""
         return self._engine.room if self.has_memory else 0

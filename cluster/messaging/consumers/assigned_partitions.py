@@ -168,8 +168,12 @@ class AssignedPartitions:
                 self._note_error(worker, error)
                 await asyncio.sleep(RETRY_S)
         self._refusals.pop(worker, None)
-        with self._records.memory.assignment():
-            await worker.run(partial(self._note_error, worker))
+        with self._records.memory.assignment(worker.source):
+            await worker.run(partial(self._on_failure, worker))
+
+    def _on_failure(self, worker: PartitionWorker, error: BaseException) -> None:
+        self._records.memory.end_loading(worker.source)
+        self._note_error(worker, error)
 
     def _note_error(self, worker: PartitionWorker, error: BaseException) -> None:
         self._refusals.pop(worker, None)

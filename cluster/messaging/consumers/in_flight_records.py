@@ -113,7 +113,7 @@ class InFlightRecords:
         self._consumer = GroupConsumer(dispatcher.source.group, queue)
         self._counted_bytes = 0
         """What the memory budget has counted for this partition; -1 after `release`."""
-        memory.add_partition()
+        memory.add_partition(dispatcher.source)
         self._queue = queue
         self._in_flight: dict[str, DeliveredRecord] = {}
         """By ack id."""
@@ -323,7 +323,7 @@ class InFlightRecords:
         """Release the memory of the records after `drain`, when nothing more is written for the partition."""
         self.dispatcher.close()
         if self._counted_bytes >= 0:
-            self._memory.partitions -= 1
+            self._memory.remove_partition(self.dispatcher.source)
             self._memory.forget(self._consumer, self._changed)
             self._memory.change(self._consumer, -self._counted_bytes)
             self._counted_bytes = -1
@@ -363,9 +363,10 @@ class InFlightRecords:
             while not self._has_room:
                 if self.dispatcher.report_hot_key():
                     self._queue.counters.hot_keys += 1
-                self._check_stall()
                 self._changed.clear()
-                self._memory.wake_later(self._consumer, self._changed)
+                if not self._is_within_budget:
+                    self._check_stall()
+                    self._memory.wake_later(self._consumer, self._changed)
                 await self._changed.wait()
             self._memory.forget(self._consumer, self._changed)
             self.dispatcher.feed(self._admitted(await self._reader.advance()))
@@ -376,8 +377,8 @@ class InFlightRecords:
             await asyncio.sleep(0)
 
     def _check_stall(self) -> None:
-        """Report a client that gets nothing because its nacked records have used up its share of the memory."""
-        if self._found_nothing and not self._in_flight and self.dispatcher.has_retries and not self._is_within_budget:
+        """Report a partition that may not read, if it has nothing else to deliver."""
+        if self._found_nothing and not self._in_flight:
             # The stall may last for hours, so free the reader's buffer, which the budget does not count.
             self._reader.drop_unread()
             self._memory.report_stall(self._consumer)

@@ -16,6 +16,7 @@ import structlog.testing
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.cluster.node.broker import Broker
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.records.record import BatchBuilder
 from ottla.retries.dispatcher import WAITING_BYTES
 from ottla.v1 import messaging_pb2 as pb
@@ -31,6 +32,7 @@ RECORDS, KEYS = 2500, 700
 BUDGET_BYTES = 1 << 20
 DELAY_S, IDLE_S = 100, 10
 STALL = "a group gets no new records"
+WIDE, WIDE_PARTITIONS = "wide", 8
 
 
 @asynccontextmanager
@@ -45,10 +47,10 @@ async def node_with_backlog(budget_bytes: int, keys: int) -> AsyncIterator[Repli
 
 
 @asynccontextmanager
-async def worker(broker: Broker, group: str) -> AsyncIterator[Line]:
+async def worker(broker: Broker, group: str, topic: str = TOPIC) -> AsyncIterator[Line]:
     line: Any = Line(broker.environment.rng, Mock(leaves=id))
     line.say(
-        pb.ConsumeRequest(subscribe=pb.Subscription(group=group, topics=[TOPIC], start=pb.START_POSITION_EARLIEST))
+        pb.ConsumeRequest(subscribe=pb.Subscription(group=group, topics=[topic], start=pb.START_POSITION_EARLIEST))
     )
     listener = GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, broker.produce.traffic)
     serving = asyncio.create_task(listener.serve(ANYBODY, line))
@@ -70,6 +72,47 @@ async def settle_all(line: Line, *, nack: bool) -> list[int]:
                     ack_ids = [record.ack_id for record in records]
                     line.say(pb.ConsumeRequest(nack=nacks) if nack else pb.ConsumeRequest(ack=ack_ids))
     return offsets
+
+
+async def publish(cluster: ReplicatedTopic, topic: str, keys: range, partition: int = 0) -> None:
+    builder = BatchBuilder()
+    for key in keys:
+        builder.append(cluster.wall_ms(), b"%d" % key, b"job")
+    await retried(lambda: cluster.append(builder.build(), topic, partition))
+
+
+async def create_on_node(cluster: ReplicatedTopic, topic: str, node_id: int) -> None:
+    new = NewTopic(name=topic, assignments=((node_id,),) * WIDE_PARTITIONS, configs={"min.insync.replicas": "1"})
+    await cluster.change(CreateTopics(topics=(new,)))
+
+
+async def assert_continues_behind_nacks(cluster: ReplicatedTopic, broker: Broker, nacked: int) -> None:
+    """Check that a group gets the later records of the one partition in which all its nacked records wait."""
+    await publish(cluster, WIDE, range(nacked))
+    async with worker(broker, "healthy", WIDE) as healthy:
+        assert len(await settle_all(healthy, nack=True)) == nacked
+        await publish(cluster, WIDE, range(nacked, RECORDS))
+        assert len(await settle_all(healthy, nack=False)) == RECORDS - nacked
+
+
+async def test_a_group_below_its_share_continues_beside_one_that_nacks_everything() -> None:
+    async with node_with_backlog(BUDGET_BYTES, KEYS) as cluster, worker(cluster.broker, "failing") as failing:
+        await create_on_node(cluster, WIDE, 1)
+        await settle_all(failing, nack=True)
+        await assert_continues_behind_nacks(cluster, cluster.broker, BUDGET_BYTES // 8 // WAITING_BYTES)
+
+
+async def test_a_group_whose_topic_is_offline_takes_nothing_from_the_others() -> None:
+    async with replicated_topic([1], {"min.insync.replicas": "1"}) as cluster:
+        broker = cluster.leader(TOPIC)
+        broker.messaging.deliveries.record_memory = RecordMemory(BUDGET_BYTES)
+        await create_on_node(cluster, WIDE, 1)
+        await create_on_node(cluster, "offline", 3)
+        await cluster.kill(3)
+        async with worker(broker, "unlucky", "offline"):
+            await asyncio.sleep(DELAY_S)
+            # This is more than the share of one of two groups.
+            await assert_continues_behind_nacks(cluster, broker, BUDGET_BYTES // 3 // WAITING_BYTES)
 
 
 async def test_a_group_that_nacks_everything_stops_alone_and_loses_nothing() -> None:

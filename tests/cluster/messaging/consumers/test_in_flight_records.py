@@ -2,11 +2,11 @@
 
 import asyncio
 from itertools import count, islice
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 from ottla.app.sdk import SdkClock
 from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit, InFlightRecords
-from ottla.cluster.messaging.consumers.record_memory import RecordMemory
+from ottla.cluster.messaging.consumers.record_memory import GroupConsumer, RecordMemory
 from ottla.lab.loop import simulate
 from ottla.records.record import Record
 from ottla.retries.core.key_scheduler import HandlerLimits
@@ -37,3 +37,23 @@ def test_a_backlog_is_read_only_when_the_client_asks_for_records() -> None:
         await records.drain(0)
 
     simulate(run())
+
+
+def test_a_stall_is_reported_although_the_nacked_records_wait_in_other_partitions() -> None:
+    memory, queue = RecordMemory(1 << 20), Mock()
+    memory.change(GroupConsumer("g", queue), memory.budget_bytes)
+
+    async def run() -> None:
+        settings = DispatchSettings(Retry(), HandlerLimits())
+        dispatcher = Dispatcher(
+            SourcePartition("g", "t", 0), settings, MemoryCluster(), Mock(), AsyncMock(), SdkClock()
+        )
+        await dispatcher.claim((0, ""), "member", "", "")
+        records = InFlightRecords("1", dispatcher, Mock(), InFlightLimit(10, 1 << 20), memory, queue)
+        assert not records.deliver(10, 1 << 20)
+        await asyncio.sleep(1)
+        await records.drain(0)
+
+    with patch.object(memory, "report_stall") as report_stall:
+        simulate(run())
+    report_stall.assert_called_once_with(GroupConsumer("g", queue))

@@ -1,14 +1,17 @@
 """The memory budget for records that wait for their consumers."""
 
 import asyncio
+import logging
 import math
 import random
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+import structlog.testing
 
 from ottla.cluster.messaging.consumers.record_memory import GroupConsumer, RecordMemory
 from ottla.records.record import Record
+from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.record_lookup import RecordLookup
 
 HALF = 64 << 20
@@ -43,6 +46,8 @@ def test_released_memory_wakes_those_that_wait_for_it_in_their_order() -> None:
     room = RecordMemory(2 * HALF)
     room.partitions = 100
     room.change(alone("others"), HALF)
+    room.change(alone("a"), HALF // 2)
+    room.change(alone("others"), -HALF // 2)
     assert not room.admits(alone("a"), HALF // 100)
     first, second, gone = asyncio.Event(), asyncio.Event(), asyncio.Event()
     for each in (gone, first, second):
@@ -50,7 +55,7 @@ def test_released_memory_wakes_those_that_wait_for_it_in_their_order() -> None:
     room.forget(alone("a"), gone)
     room.change(alone("others"), -1)
     assert (first.is_set(), second.is_set(), gone.is_set()) == (True, False, False)
-    room.change(alone("others"), -HALF // 2)
+    room.change(alone("others"), -HALF // 4)
     assert second.is_set()
 
 
@@ -102,8 +107,8 @@ async def test_all_partitions_can_read_their_due_records_at_once_within_half_the
     read = AsyncMock(
         side_effect=lambda _topic, _partition, offset, _bytes: [Record(offset, 0, None, bytes(10_000), ())]
     )
-    for _ in range(partitions):
-        memory.add_partition()
+    for number in range(partitions):
+        memory.add_partition(SourcePartition("g", "t", number))
     cache = RecordLookup(Mock(read=read), "t", 0, memory)
     for offset in range(2):
         await cache.record(offset)
@@ -113,11 +118,80 @@ async def test_all_partitions_can_read_their_due_records_at_once_within_half_the
 
 def test_a_partition_keeps_to_its_share_until_the_others_have_loaded_their_retry_logs() -> None:
     memory, woken = RecordMemory(2 * HALF), asyncio.Event()
-    with memory.assignment(), memory.assignment():
-        memory.add_partition()
+    first, second = SourcePartition("a", "t", 0), SourcePartition("a", "t", 1)
+    with memory.assignment(first), memory.assignment(second):
+        memory.add_partition(first)
         memory.change(alone("a"), HALF // 2)
         assert not memory.admits(alone("a"), HALF // 2)
+        memory.end_loading(second)
+        assert not memory.admits(alone("a"), HALF // 2)
         memory.wake_later(alone("a"), woken)
-        memory.add_partition()
+        memory.add_partition(second)
         assert woken.is_set()
         assert memory.admits(alone("a"), HALF // 2)
+
+
+def test_a_loading_group_keeps_its_share_free_until_the_loading_fails() -> None:
+    memory, woken, offline = RecordMemory(2 * HALF), asyncio.Event(), SourcePartition("b", "t", 0)
+    memory.partitions = 100
+    with memory.assignment(offline):
+        memory.change(alone("a"), HALF // 2 - 1)
+        assert memory.admits(alone("a"), HALF // 2 - 1)
+        memory.change(alone("a"), 1)
+        assert not memory.admits(alone("a"), HALF // 2)
+        memory.wake_later(alone("a"), woken)
+        memory.end_loading(offline)
+        assert woken.is_set()
+        assert memory.admits(alone("a"), HALF // 2)
+
+
+@pytest.mark.parametrize("others", [HALF, 6 * HALF])
+def test_a_group_below_its_share_reads_in_any_partition_of_any_consumer(others: int) -> None:
+    memory, woken = RecordMemory(2 * HALF), asyncio.Event()
+    busy, idle = GroupConsumer("a", "busy"), GroupConsumer("a", "idle")
+    memory.partitions = 100
+    memory.change(alone("others"), others)
+    memory.change(busy, HALF // 2 - READ)
+    memory.change(idle, READ)
+    assert not memory.admits(busy, HALF // 2 - READ)
+    memory.wake_later(busy, woken)
+    memory.change(idle, -1)
+    assert woken.is_set()
+    assert memory.admits(busy, HALF // 2 - READ)
+    assert not memory.is_excessive(busy)
+
+
+def test_a_group_is_woken_when_its_share_grows() -> None:
+    memory, partitions = RecordMemory(2 * HALF), [asyncio.Event() for _ in range(100)]
+    memory.partitions = 100
+    for group, size in (("large", 2 * HALF), ("leaving", 1), ("a", HALF // 3)):
+        memory.change(alone(group), size)
+    assert not memory.admits(alone("a"), HALF // 3)
+    for each in partitions:
+        memory.wake_later(alone("a"), each)
+    memory.change(alone("leaving"), -1)
+    assert all(each.is_set() for each in partitions)
+
+
+@pytest.mark.parametrize(("groups", "budgets"), [(3, 1), (10, 1.5), (200, 3)])
+def test_groups_that_fill_their_shares_one_after_the_other_take_a_few_budgets(groups: int, budgets: float) -> None:
+    """The guide states these numbers."""
+    memory, read = RecordMemory(2 * HALF), 10_000
+    memory.partitions = 10 * groups
+    for group in range(groups):
+        held = 0
+        while memory.admits(alone(group), held):
+            held += read
+            memory.change(alone(group), read)
+        assert held >= HALF // (group + 1)
+    assert memory.used <= budgets * memory.budget_bytes
+
+
+async def test_a_stall_is_logged_although_most_of_the_budget_is_free() -> None:
+    memory = RecordMemory(2 * HALF)
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
+    with memory.assignment(SourcePartition("a", "t", 0)), structlog.testing.capture_logs() as lines:
+        for _ in range(3):
+            memory.report_stall(alone("a"))
+    (line,) = lines
+    assert "until all its partitions can be read" in line["reason"]
