@@ -121,12 +121,12 @@ def test_string_contents_do_not_count_as_items(monkeypatch: pytest.MonkeyPatch) 
             check_json(body)
 
 
-def test_fields_are_counted_however_deep(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_items_are_counted_however_deep(monkeypatch: pytest.MonkeyPatch) -> None:
     header = log_pb2.Header(key="a")
     request = pb.PublishRequest(topic="t", records=[log_pb2.Record(headers=[header] * 4)] * 2)
-    monkeypatch.setattr(item_limits, "FIELDS_MAX", 10)
+    monkeypatch.setattr(item_limits, "PROTO_ITEMS_MAX", 10)
     check_proto(request.SerializeToString(), pb.PublishRequest)
-    monkeypatch.setattr(item_limits, "FIELDS_MAX", 9)
+    monkeypatch.setattr(item_limits, "PROTO_ITEMS_MAX", 9)
     with pytest.raises(TooManyItemsError):
         check_proto(request.SerializeToString(), pb.PublishRequest)
 

@@ -4,24 +4,37 @@ memory, and two bytes of protobuf a hundred.
 
 from collections.abc import Iterator
 from functools import cache
-from typing import cast
+from typing import NamedTuple, cast
 
-from google.protobuf.descriptor import Descriptor
+from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 ITEMS_MAX = 200_000
-"""Enough for 10,000 records with five headers each."""
-FIELDS_MAX = 100_000
-"""Maximum number of fields that are counted one by one, which takes some 50 ms."""
+"""For JSON, where every value is an item. Enough for 10,000 records with five headers each."""
+PROTO_ITEMS_MAX = 100_000
+"""For protobuf, where the items are the nested messages and the entries of lists and maps."""
+FIELDS_MAX = 6 * PROTO_ITEMS_MAX
+"""Maximum number of fields that are counted one by one, which takes some 300 ms. Enough for items that are records."""
 FIELDS_PER_STEP = 10_000
+ESTIMATED_BYTES_MAX = 4 << 20
+"""Longer bodies are always counted field by field, because unknown and overwritten fields take memory, too."""
 VARINT_MAX = 10
+CONTINUATION_BYTES = bytes(range(128, 256))
+TAG_MASK = 2**32 - 1
+"""A decoder may ignore a tag's higher bits."""
 
 Body = bytes | bytearray
-_MessageFields = dict[int, "_MessageFields"]
-"""The fields of a message that are messages themselves, by tag."""
+
+
+class _Item(NamedTuple):
+    """What follows a tag that adds to the items."""
+
+    inner: "dict[int, _Item] | None" = None
+    """For a message: its own items, by tag."""
+    is_packed: bool = False
 
 
 class TooManyItemsError(OttlaError):
@@ -31,6 +44,7 @@ class TooManyItemsError(OttlaError):
 
 
 VARINT, EIGHT_BYTES, WITH_LENGTH, GROUP, GROUP_END, FOUR_BYTES = range(6)
+FIXED_SIZES = {EIGHT_BYTES: 8, FOUR_BYTES: 4, GROUP: 0, GROUP_END: 0}
 
 
 def check_json(body: Body) -> None:
@@ -41,7 +55,7 @@ def check_json(body: Body) -> None:
         outside = b"".join(plain.split(b'"')[::2])
         if sum(outside.count(mark) for mark in b"[{,") <= ITEMS_MAX:
             return
-    raise _too_many(ITEMS_MAX)
+    raise _too_many(ITEMS_MAX, "values")
 
 
 def check_proto(body: Body, kind: type[Message]) -> None:
@@ -53,74 +67,85 @@ def check_proto(body: Body, kind: type[Message]) -> None:
 def check_proto_in_steps(body: Body, kind: type[Message]) -> Iterator[None]:
     """Like `check_proto`, but yield whenever the caller should let the event loop run."""
     descriptor = cast("Descriptor", kind.DESCRIPTOR)
-    if sum(map(body.count, _tag_bytes(descriptor))) <= FIELDS_MAX:
-        # Each item begins with one of these bytes. Counting every field would cost more than decoding the message.
+    if len(body) <= ESTIMATED_BYTES_MAX and _estimate(body, descriptor) <= PROTO_ITEMS_MAX:
+        # Counting every field would cost more than decoding the message.
         return
     try:
-        yield from _count(body, _message_fields(descriptor))
+        yield from _count(body, _items_by_tag(descriptor))
     except IndexError:
         raise InvalidRequestError(f"the body is not a valid {descriptor.full_name}") from None
 
 
+def _estimate(body: Body, kind: Descriptor) -> int:
+    """Return a number that the items cannot exceed."""
+    marks = _first_bytes(kind)
+    return len(body) if marks is None else sum(map(body.count, marks))
+
+
 @cache
-def _tag_bytes(kind: Descriptor) -> frozenset[bytes]:
-    """Return the first bytes of all fields that are repeated or contain messages."""
-    marks: set[bytes] = set()
-    kinds, seen = [kind], {kind}
-    while kinds:
-        for field in kinds.pop().fields:
-            inner = field.message_type
-            if inner is not None and inner not in seen:
-                seen.add(inner)
-                kinds.append(inner)
-            if field.is_repeated or inner is not None:
-                # Tags of fields up to number 15 have one byte; for longer tags, comparing the first byte is enough.
-                wires = (WITH_LENGTH, VARINT, EIGHT_BYTES, FOUR_BYTES)
-                tags = (field.number << 3 | wire for wire in wires[: 1 if inner else 4])
-                marks.update(bytes((tag & 127 | (128 if tag > 127 else 0),)) for tag in tags)
+def _first_bytes(kind: Descriptor) -> frozenset[int] | None:
+    """Return the bytes with which an item can begin. None means any: the entries of a packed list have no tags."""
+    marks: set[int] = set()
+    messages = [_items_by_tag(kind)]
+    while messages:
+        for tag, item in messages.pop().items():
+            if item.is_packed:
+                return None
+            # A decoder also accepts a tag that is padded with further bytes.
+            marks.update((tag, tag | 128) if tag < 128 else (tag & 127 | 128,))
+            messages.append(item.inner or {})
     return frozenset(marks)
 
 
 @cache
-def _message_fields(kind: Descriptor) -> _MessageFields:
+def _items_by_tag(kind: Descriptor) -> dict[int, _Item]:
     """A lookup in the descriptor would cost several times as much as counting a field. No request type is recursive."""
-    return {
-        field.number << 3 | WITH_LENGTH: _message_fields(field.message_type)
-        for field in kind.fields
-        if field.message_type is not None
-    }
+    items: dict[int, _Item] = {}
+    for field in kind.fields:
+        tag = field.number << 3
+        if field.message_type is not None:
+            items[tag | WITH_LENGTH] = _Item(_items_by_tag(field.message_type))
+        elif field.is_repeated and field.type in (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES):
+            items[tag | WITH_LENGTH] = _Item()
+        elif field.is_repeated:
+            # A decoder accepts both forms for any list of numbers. No request has a list of fixed-size ones.
+            items[tag | VARINT], items[tag | WITH_LENGTH] = _Item(), _Item(is_packed=True)
+    return items
 
 
-def _count(body: Body, messages: _MessageFields) -> Iterator[None]:
-    """Count the fields at all depths. Raises TooManyItemsError, and IndexError if a field is truncated."""
-    position, end, count = 0, len(body), 0
-    outer: list[tuple[int, _MessageFields]] = []
+def _count(body: Body, known: dict[int, _Item]) -> Iterator[None]:
+    """Count the items and fields at all depths. Raises TooManyItemsError, and IndexError if a field is truncated."""
+    position, end, fields, items = 0, len(body), 0, 0
+    outer: list[tuple[int, dict[int, _Item]]] = []
     while position < end or outer:
         if position >= end:
             position = end
-            end, messages = outer.pop()
+            end, known = outer.pop()
             continue
-        if (count := count + 1) > FIELDS_MAX:
-            raise _too_many(FIELDS_MAX)
-        if not count % FIELDS_PER_STEP:
+        if (fields := fields + 1) > FIELDS_MAX:
+            raise _too_many(FIELDS_MAX, "fields")
+        if not fields % FIELDS_PER_STEP:
             yield
         tag, position = _varint(body, position)
-        wire = tag & 7
+        wire, start = tag & 7, position
         if wire == VARINT:
             _, position = _varint(body, position)
         elif wire == WITH_LENGTH:
-            size, position = _varint(body, position)
-            if size > end - position:
+            size, start = _varint(body, position)
+            if (position := start + size) > end:
                 raise IndexError
-            if tag in messages:
-                outer.append((end, messages))
-                end, messages = position + size, messages[tag]
-            else:
-                position += size
-        elif wire in (EIGHT_BYTES, FOUR_BYTES):
-            position += 8 if wire == EIGHT_BYTES else 4
-        elif wire not in (GROUP, GROUP_END):
+        elif wire in FIXED_SIZES:
+            position += FIXED_SIZES[wire]
+        else:
             raise IndexError
+        if (item := known.get(tag & TAG_MASK)) is None:
+            continue
+        items += len(body[start:position].translate(None, CONTINUATION_BYTES)) if item.is_packed else 1
+        if items > PROTO_ITEMS_MAX:
+            raise _too_many(PROTO_ITEMS_MAX, "list entries and nested messages")
+        if item.inner is not None:
+            outer.append((end, known))
+            position, end, known = start, position, item.inner
 
 
 def _varint(body: Body, position: int) -> tuple[int, int]:
@@ -136,5 +161,5 @@ def _varint(body: Body, position: int) -> tuple[int, int]:
     raise IndexError
 
 
-def _too_many(limit: int) -> TooManyItemsError:
-    return TooManyItemsError(f"the request has more than {limit} values: split it into several requests")
+def _too_many(limit: int, what: str) -> TooManyItemsError:
+    return TooManyItemsError(f"the request has more than {limit} {what}: split it into several requests")
