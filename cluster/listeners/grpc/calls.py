@@ -61,7 +61,7 @@ class Stream(Call, Generic[RequestT, ResponseT]):
         if (data := await self._context.read()) is grpc.aio.EOF:
             return None
         try:
-            request = await decode_request(self._method.request_type, data)
+            request = await decode_request(self._method.request_type, data, self._method.max_bytes)
         except OttlaError as error:
             self._decoding_error = error.with_traceback(None)
             return None

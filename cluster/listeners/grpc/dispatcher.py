@@ -55,8 +55,8 @@ class Dispatcher:
             # overloaded, the server itself ends the call: here, or before the login if it can already tell.
             data = await context.read()
 
-            # 3. Decoding. The bytes are freed, because the call may take long.
-            request = await decode_request(method.request_type, data)
+            # 3. Decoding, unless the request is too large. The bytes are freed, because the call may take long.
+            request = await decode_request(method.request_type, data, method.max_bytes)
             del data
 
             # 4. Limits, 5. quota, 6. authorization, 7. handler and 8. metrics follow below.
@@ -111,7 +111,7 @@ class Dispatcher:
 
                 if method.limits is not Limits.BY_HANDLER:
                     # The only request takes steps 3 to 8 of a unary call instead.
-                    request = await decode_request(method.request_type, await context.read())
+                    request = await decode_request(method.request_type, await context.read(), method.max_bytes)
                     await self.answer_request(method, caller, request, lambda allowed: handler(allowed, stream))
                     return
 

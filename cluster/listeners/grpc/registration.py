@@ -13,15 +13,18 @@ from typing import Any
 
 import grpc
 import grpc.aio
+from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
+from grpc_health.v1 import health, health_pb2
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from ottla.cluster.listeners.grpc.caller import Context
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.errors import abort
+from ottla.cluster.listeners.grpc.limits.decoding import decode_request
 from ottla.cluster.listeners.grpc.logins import Logins
-from ottla.cluster.listeners.grpc.table import METHODS
-from ottla.cluster.listeners.grpc.transport.method_handlers import run_handler
+from ottla.cluster.listeners.grpc.table import METHODS, STANDARD_REQUEST_BYTES_MAX
+from ottla.cluster.listeners.grpc.transport.method_handlers import HandlerFunction, run_handler
 from ottla.errors import OttlaError
 
 
@@ -51,21 +54,38 @@ def reflection_handler(services: Iterable[str], logins: Logins) -> grpc.GenericR
     async def serve(context: Context) -> None:
         try:
             async with logins.session(*await logins.log_in_call(name, context)):
-                await run_handler(servicer.ServerReflectionInfo, _requests(context), context)
+                await run_handler(servicer.ServerReflectionInfo, _reflection_requests(context), context)
         except OttlaError as error:
             await abort(context, error)
 
     handler: Any = grpc.stream_stream_rpc_method_handler(
-        _without_cycles(serve),
-        reflection_pb2.ServerReflectionRequest.FromString,
-        reflection_pb2.ServerReflectionResponse.SerializeToString,
+        _without_cycles(serve), None, reflection_pb2.ServerReflectionResponse.SerializeToString
     )
     return grpc.method_handlers_generic_handler(reflection.SERVICE_NAME, {name: handler})
 
 
-async def _requests(context: Context) -> AsyncIterator[object]:
-    while (request := await context.read()) is not grpc.aio.EOF:
-        yield request
+async def _reflection_requests(context: Context) -> AsyncIterator[Message]:
+    while (data := await context.read()) is not grpc.aio.EOF:
+        yield await decode_request(reflection_pb2.ServerReflectionRequest, data, STANDARD_REQUEST_BYTES_MAX)
+
+
+def health_handler(states: health.aio.HealthServicer) -> grpc.GenericRpcHandler:
+    """Return gRPC's health service, for a listener without logins."""
+
+    async def serve(function: HandlerFunction, context: Context) -> object:
+        kind = health_pb2.HealthCheckRequest
+        try:
+            request = await decode_request(kind, await context.read(), STANDARD_REQUEST_BYTES_MAX)
+        except OttlaError as error:
+            await abort(context, error)
+        return await run_handler(function, request, context)
+
+    encode = health_pb2.HealthCheckResponse.SerializeToString
+    methods: Any = {
+        "Check": grpc.stream_unary_rpc_method_handler(_without_cycles(partial(serve, states.Check)), None, encode),
+        "Watch": grpc.stream_stream_rpc_method_handler(_without_cycles(partial(serve, states.Watch)), None, encode),
+    }
+    return grpc.method_handlers_generic_handler(health.SERVICE_NAME, methods)
 
 
 def _without_cycles(serve: Callable[[Context], Awaitable[object]]) -> Callable[[object, Context], Awaitable[object]]:

@@ -5,7 +5,7 @@ from functools import partial
 from typing import NamedTuple, cast
 
 import grpc.aio
-from grpc_health.v1 import health, health_pb2, health_pb2_grpc
+from grpc_health.v1 import health, health_pb2
 
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
@@ -15,8 +15,8 @@ from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.limits.admission import MAX_WINDOW_BYTES, Admission, QueueLimits
 from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AnonymousLogins, SecureLogins
-from ottla.cluster.listeners.grpc.registration import reflection_handler, rpc_handlers
-from ottla.cluster.listeners.grpc.table import SERVICES
+from ottla.cluster.listeners.grpc.registration import health_handler, reflection_handler, rpc_handlers
+from ottla.cluster.listeners.grpc.table import LARGE, SERVICES
 from ottla.cluster.listeners.grpc.transport.burst_check import can_serve_bursts
 from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
 from ottla.cluster.listeners.listener_security import ListenerSecurity
@@ -26,8 +26,8 @@ from ottla.cluster.settings.cgroup_limits import usable_memory
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 
-# Maximum request size: enough for a batch with its envelope and for several partitions.
-MAX_MESSAGE_BYTES = 32 << 20
+# gRPC has one limit for all methods. The table has that of each.
+MAX_MESSAGE_BYTES = LARGE
 MAX_METADATA_BYTES = 16 << 10
 
 OPTIONS = [
@@ -133,7 +133,7 @@ class GrpcListener:
         if self.security.requires_login:
             self._server.add_generic_rpc_handlers((AnonymousHealth(self._health).generic_handler(),))
         else:
-            health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
+            self._server.add_generic_rpc_handlers((health_handler(self._health),))
         await self._set_health(health_pb2.HealthCheckResponse.NOT_SERVING)
         await self._server.start()
         if self._proxy is not None:

@@ -26,6 +26,15 @@ _DESCRIPTORS: Mapping[str, MethodDescriptor] = {
     method.name: method for service in SERVICES.values() for method in service.methods
 }
 
+SMALL = 256 << 10
+"""The largest request of a method without long lists: enough for a few strings of the maximum length."""
+MEDIUM = 8 << 20
+"""For lists of topics, partitions or ack ids, whose entries are short."""
+LARGE = 32 << 20
+"""For records, and for lists of long strings. Enough for a batch with its envelope and for several partitions."""
+STANDARD_REQUEST_BYTES_MAX = 32 << 10
+"""For gRPC's own services, reflection and health, whose requests contain only a name."""
+
 
 class Queue(enum.Enum):
     """Where a call waits before its request is read."""
@@ -75,6 +84,8 @@ class Method:
     limits: Limits = Limits.NESTED
     http: bool = False
     """Whether the HTTP listener serves it as a unary call, too."""
+    max_bytes: int = SMALL
+    """The largest request, or message of a stream. It is checked after decompression and before decoding."""
 
     @property
     def descriptor(self) -> MethodDescriptor:
@@ -94,50 +105,70 @@ class Method:
 
 _ROWS = (
     # MessagingService
-    Method("Publish", guards.one_topic, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
-    Method("PublishAtomic", guards.all_topics, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
-    Method("PublishConditional", guards.conditional, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
-    Method("StreamPublish", PER_MESSAGE, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER),
+    Method(
+        "Publish", guards.one_topic, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True, max_bytes=LARGE
+    ),
+    Method(
+        "PublishAtomic",
+        guards.all_topics,
+        Queue.RECORDS,
+        PRODUCER_BYTE_RATE,
+        Limits.TOP_LEVEL,
+        http=True,
+        max_bytes=LARGE,
+    ),
+    Method(
+        "PublishConditional",
+        guards.conditional,
+        Queue.RECORDS,
+        PRODUCER_BYTE_RATE,
+        Limits.TOP_LEVEL,
+        http=True,
+        max_bytes=LARGE,
+    ),
+    Method("StreamPublish", PER_MESSAGE, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=LARGE),
     # The handler of Read applies the consumer quota, because that also counts the records which it filters out.
     Method("Read", PER_MESSAGE, Queue.NONE, limits=Limits.BY_HANDLER),
-    Method("Consume", PER_MESSAGE, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER),
-    Method("Pull", guards.pull_group, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL, http=True),
-    Method("Acknowledge", guards.pull_group, limits=Limits.TOP_LEVEL, http=True),
+    Method("Consume", PER_MESSAGE, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=MEDIUM),
+    Method(
+        "Pull", guards.pull_group, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL, http=True, max_bytes=MEDIUM
+    ),
+    Method("Acknowledge", guards.pull_group, limits=Limits.TOP_LEVEL, http=True, max_bytes=MEDIUM),
     # LogService
-    Method("Produce", PER_PARTITION, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL),
-    Method("StreamProduce", PER_PARTITION, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER),
-    Method("Fetch", PER_PARTITION, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL),
-    Method("StreamFetch", PER_PARTITION, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER),
-    Method("ListOffsets", PER_PARTITION, limits=Limits.TOP_LEVEL),
+    Method("Produce", PER_PARTITION, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, max_bytes=LARGE),
+    Method("StreamProduce", PER_PARTITION, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=LARGE),
+    Method("Fetch", PER_PARTITION, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL, max_bytes=MEDIUM),
+    Method("StreamFetch", PER_PARTITION, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=MEDIUM),
+    Method("ListOffsets", PER_PARTITION, limits=Limits.TOP_LEVEL, max_bytes=MEDIUM),
     Method("InitProducerId", guards.init_producer_id, limits=Limits.TOP_LEVEL),
     Method("EndTransaction", guards.end_transaction, limits=Limits.TOP_LEVEL),
     # GroupService
-    Method("FindCoordinator", guards.find_coordinator),
-    Method("ConsumerGroupHeartbeat", guards.consumer_group_heartbeat),
+    Method("FindCoordinator", guards.find_coordinator, max_bytes=LARGE),
+    Method("ConsumerGroupHeartbeat", guards.consumer_group_heartbeat, max_bytes=MEDIUM),
     Method("WatchMember", PER_MESSAGE, Queue.NONE),
-    Method("LeaveGroup", guards.leave_group),
-    Method("CommitOffsets", guards.commit_offsets),
-    Method("FetchOffsets", guards.fetch_offsets),
-    Method("DeleteOffsets", guards.delete_offsets),
-    Method("ListGroups", guards.list_groups),
-    Method("DescribeGroups", guards.describe_groups),
-    Method("DeleteGroups", guards.delete_groups),
+    Method("LeaveGroup", guards.leave_group, max_bytes=LARGE),
+    Method("CommitOffsets", guards.commit_offsets, max_bytes=LARGE),
+    Method("FetchOffsets", guards.fetch_offsets, max_bytes=MEDIUM),
+    Method("DeleteOffsets", guards.delete_offsets, max_bytes=MEDIUM),
+    Method("ListGroups", guards.list_groups, max_bytes=MEDIUM),
+    Method("DescribeGroups", guards.describe_groups, max_bytes=LARGE),
+    Method("DeleteGroups", guards.delete_groups, max_bytes=LARGE),
     # AdminService
     Method("DescribeCluster", UNCHECKED),
-    Method("GetMetadata", guards.get_metadata),
-    Method("CreateTopics", guards.create_topics),
-    Method("DeleteTopics", guards.delete_topics),
-    Method("CreatePartitions", guards.one_topic),
-    Method("DeleteRecords", PER_PARTITION),
-    Method("DescribeConfigs", guards.describe_configs),
-    Method("AlterConfigs", guards.alter_configs),
+    Method("GetMetadata", guards.get_metadata, max_bytes=MEDIUM),
+    Method("CreateTopics", guards.create_topics, max_bytes=LARGE),
+    Method("DeleteTopics", guards.delete_topics, max_bytes=MEDIUM),
+    Method("CreatePartitions", guards.one_topic, max_bytes=MEDIUM),
+    Method("DeleteRecords", PER_PARTITION, max_bytes=MEDIUM),
+    Method("DescribeConfigs", guards.describe_configs, max_bytes=LARGE),
+    Method("AlterConfigs", guards.alter_configs, max_bytes=LARGE),
     Method("ListConfigResources", guards.whole_cluster),
-    Method("DescribeClientQuotas", guards.whole_cluster),
-    Method("AlterClientQuotas", guards.whole_cluster),
-    Method("ElectLeaders", guards.whole_cluster),
-    Method("AlterPartitionReassignments", guards.whole_cluster),
+    Method("DescribeClientQuotas", guards.whole_cluster, max_bytes=LARGE),
+    Method("AlterClientQuotas", guards.whole_cluster, max_bytes=LARGE),
+    Method("ElectLeaders", guards.whole_cluster, max_bytes=MEDIUM),
+    Method("AlterPartitionReassignments", guards.whole_cluster, max_bytes=MEDIUM),
     Method("ListPartitionReassignments", guards.whole_cluster),
-    Method("DescribeLogDirs", guards.whole_cluster),
+    Method("DescribeLogDirs", guards.whole_cluster, max_bytes=MEDIUM),
     Method("ReadStrayLog", guards.whole_cluster),
     Method("DeleteStrayLog", guards.whole_cluster),
     Method("Scrub", guards.whole_cluster),
@@ -154,7 +185,7 @@ _ROWS = (
     Method("AbortTransaction", guards.one_transactional_id),
     Method("FindHangingTransactions", guards.whole_cluster),
     Method("AbortHangingTransaction", guards.whole_cluster),
-    Method("DescribeGroupPositions", guards.group_positions),
+    Method("DescribeGroupPositions", guards.group_positions, max_bytes=MEDIUM),
     Method("DescribeBackup", guards.whole_cluster),
     Method("ListRestorePoints", guards.whole_cluster),
     Method("CreateRestorePoint", guards.whole_cluster),
@@ -162,11 +193,11 @@ _ROWS = (
     Method("Restore", guards.whole_cluster),
     Method("AcceptRemoteLoss", guards.whole_cluster),
     Method("DescribeAcls", guards.whole_cluster),
-    Method("CreateAcls", guards.whole_cluster),
-    Method("DeleteAcls", guards.whole_cluster),
+    Method("CreateAcls", guards.whole_cluster, max_bytes=LARGE),
+    Method("DeleteAcls", guards.whole_cluster, max_bytes=LARGE),
     Method("ExplainAccess", guards.whole_cluster),
-    Method("DescribeUserScramCredentials", guards.whole_cluster),
-    Method("AlterUserScramCredentials", guards.whole_cluster),
+    Method("DescribeUserScramCredentials", guards.whole_cluster, max_bytes=LARGE),
+    Method("AlterUserScramCredentials", guards.whole_cluster, max_bytes=LARGE),
 )
 METHODS: Mapping[str, Method] = {method.name: method for method in _ROWS}
 

@@ -121,9 +121,9 @@ class ConnectCalls:
         now = asyncio.get_running_loop().time
         max_wait_s = _max_wait_s(headers)
         until_s = None if max_wait_s is None else now() + max_wait_s
-        body = await sender.body(form.max_bytes, headers.get("content-length", ""))
+        body = await sender.body(_max_bytes(method, form), headers.get("content-length", ""))
         # Connect's clients do not compress an empty body.
-        message = await self._read(method.request_type, form, body, zipped and bool(body))
+        message = await self._read(method, form, body, zipped and bool(body))
         del body
         left_s = None if until_s is None else until_s - now()
         if left_s is not None and left_s <= 0:
@@ -144,10 +144,10 @@ class ConnectCalls:
         written = await encode_message(form, result)
         return HttpResponse(200, form.content_type, [written], undelivered=undelivered)
 
-    async def _read(self, kind: type[Message], form: MessageFormat, body: Body, zipped: bool) -> Message:
+    async def _read(self, method: Method, form: MessageFormat, body: Body, zipped: bool) -> Message:
         if len(body) <= MAX_BYTES_PER_STEP and not zipped:
-            return form.read(kind, body)
-        return await run_in_cpu_thread(_read, kind, form, body, zipped)
+            return form.read(method.request_type, body)
+        return await run_in_cpu_thread(_read, method, form, body, zipped)
 
 
 async def encode_message(form: MessageFormat, message: Message) -> bytes:
@@ -157,8 +157,12 @@ async def encode_message(form: MessageFormat, message: Message) -> bytes:
     return await run_in_cpu_thread(form.write, message)
 
 
-def _read(kind: type[Message], form: MessageFormat, body: Body, zipped: bool) -> Message:
-    return form.read(kind, unzipped(body, form.max_bytes) if zipped else body)
+def _read(method: Method, form: MessageFormat, body: Body, zipped: bool) -> Message:
+    return form.read(method.request_type, unzipped(body, _max_bytes(method, form)) if zipped else body)
+
+
+def _max_bytes(method: Method, form: MessageFormat) -> int:
+    return min(method.max_bytes, form.max_bytes)
 
 
 def _form_of(content_type: str) -> MessageFormat | None:
