@@ -191,7 +191,8 @@ class _StreamSession:
             try:
                 check_entries(message.request)
             except InvalidRequestError as error:
-                self.refusal = error
+                # The traceback refers to the request.
+                self.refusal = error.with_traceback(None)
                 return
             began_ns = perf_counter_ns()
             size = message.ByteSize()
@@ -201,6 +202,8 @@ class _StreamSession:
                 tasks.create_task(self._finish(message, results, size, began_ns))
             else:
                 await self._complete(message, results, size, began_ns)
+            # The next request may not come for days.
+            del message
 
     async def _finish(
         self, message: pb.StreamProduceRequest, results: list[Produced], size: int, began_ns: int

@@ -52,6 +52,8 @@ async def _serve(fetch: GrpcFetch, caller: Caller, stream: ClientStream) -> None
         return
     session = _FetchStream(fetch, caller, stream)
     await session.apply_first(first)
+    # The stream may stay open for days, so it keeps no request.
+    del first
     try:
         async with asyncio.TaskGroup() as tasks:
             reading = tasks.create_task(session.read())
@@ -92,6 +94,7 @@ class _FetchStream:
             if message is None:
                 break
             await self._apply_or_refuse(self._apply_request, message)
+            del message
         self._no_more_credit = True
         self._schedule()
 
@@ -105,7 +108,8 @@ class _FetchStream:
         try:
             await apply(message)
         except InvalidRequestError as error:
-            self.refusal = error
+            # The traceback refers to the request.
+            self.refusal = error.with_traceback(None)
             self._schedule()
 
     async def _apply_first_request(self, first: pb.StreamFetchRequest) -> None:

@@ -112,6 +112,8 @@ class GrpcConsume:
                 self._leave_limiter,
                 self._traffic,
             )
+            # The stream may stay open for days, so it keeps no request.
+            del first, subscription
             try:
                 async with asyncio.TaskGroup() as tasks:
                     reading = tasks.create_task(session.read())
@@ -204,9 +206,11 @@ class _ConsumeSession:
             try:
                 self._apply_request(message)
             except (InvalidRequestError, AuthorizationError) as error:
-                consumer.state.fail(error)
+                # The traceback refers to the request.
+                consumer.state.fail(error.with_traceback(None))
                 consumer.changed.set()
                 return
+            del message
             self.processing.note_request(has_records=consumer.records.has_sent_records)
             if not consumer.records.is_client_busy:
                 self._needs_records.set()
