@@ -49,7 +49,7 @@ class RequestMemory:
         self.held_bytes += size
 
     def release(self, size: int) -> None:
-        """Stop counting an answered request."""
+        """Stop counting a request whose outcome is known."""
         self.held_bytes -= size
         if self.held_bytes < self.limit_bytes:
             self._released.set()
@@ -85,7 +85,7 @@ class StreamMemory:
         self._memory.count_request(size)
 
     def release(self, size: int) -> None:
-        """Stop counting an answered request."""
+        """Stop counting a request whose outcome is known."""
         self.requests -= 1
         self._bytes -= size
         self._memory.release(size)

@@ -1,9 +1,13 @@
-"""StreamPublish: answers the requests of one client in order. Its records keep their order per partition."""
+"""StreamPublish: answers the requests of one client in order. Its records keep their order per partition.
+
+A request counts against the node's memory only until its outcome is known. After that the stream keeps just its
+response, so a client that does not read its responses holds up nobody else.
+"""
 
 import asyncio
-from collections import defaultdict
+from collections import defaultdict, deque
+from dataclasses import dataclass, field
 from time import perf_counter_ns
-from typing import NamedTuple
 
 from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish, PartitionPublish
@@ -15,6 +19,8 @@ from ottla.v1 import messaging_pb2 as pb
 
 MAX_IN_FLIGHT = 1000
 """Number of unanswered requests of one stream above which the stream is not read."""
+MAX_RECORDS_IN_FLIGHT = 100_000
+"""The same for their records. It limits the size of unread responses, which have an entry for each record."""
 PIPELINING_REQUESTS, LINGER_S, MAX_LINGERS = 8, 0.002, 15
 """While a stream has this many unanswered requests, new ones wait until none has arrived for `LINGER_S`, but at most
 `MAX_LINGERS` times as long.
@@ -28,15 +34,18 @@ LINGER_BYTES = 256 << 10
 ClientStream = Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]
 
 
-class _PendingPublish(NamedTuple):
-    """A request that waits for its response."""
+@dataclass(slots=True)
+class _PendingPublish:
+    """A request whose response is not written yet."""
 
-    publishes: list[PartitionPublish]
-    outcomes: list[Outcome]
     size: int
+    records: int
     began_ns: int
-    refusal: OttlaError | None = None
-    """The error if the request was refused before anything was sent."""
+    publishes: list[PartitionPublish] = field(default_factory=list)
+    outcomes: list[Outcome] = field(default_factory=list)
+    offsets: list[int] = field(default_factory=list)
+    """Of the first outcomes. All three lists are emptied when the result is known."""
+    result: pb.StreamPublishResponse | OttlaError | None = None
 
 
 async def serve(publish: GrpcPublish, caller: Caller, stream: ClientStream) -> None:
@@ -65,37 +74,47 @@ class _PublishStream:
         self._caller = caller
         self._stream = stream
         self._orders = defaultdict[tuple[str, int, bool], PublishOrder](PublishOrder)
-        # None marks the end of the stream. `memory` admits at most MAX_IN_FLIGHT requests before it.
-        self._waiting: asyncio.Queue[_PendingPublish | None] = asyncio.Queue(MAX_IN_FLIGHT + 1)
-        self._in_flight = memory
+        self._running = memory
+        self._unanswered: deque[_PendingPublish] = deque()
+        self._unanswered_records = 0
+        self._has_result = asyncio.Event()
+        self._has_written = asyncio.Event()
+        self._is_reading = True
+        self._is_closed = False
         self._lingering: list[_PendingPublish] = []
         self._linger_timer: asyncio.TimerHandle | None = None
 
     async def read_requests(self) -> None:
-        """Read requests until the client ends the stream or one is invalid."""
-        while True:
-            await self._in_flight.wait_for_room()
-            message = await self._stream.read()
-            if message is None:
-                break
-            self._lingering.append(pending := await self._encode(message))
-            if pending.refusal is not None:
-                break
-            if self._linger_timer is None:
-                self._linger(0, MAX_LINGERS if self._in_flight.requests > PIPELINING_REQUESTS else 0)
+        """Read requests until the client ends the stream or one has failed."""
+        while self._is_reading:
+            while len(self._unanswered) >= MAX_IN_FLIGHT or self._unanswered_records >= MAX_RECORDS_IN_FLIGHT:
+                self._has_written.clear()
+                await self._has_written.wait()
+            await self._running.wait_for_room()
+            # No variable may keep the message while the stream waits.
+            await self._accept(await self._stream.read())
         self._submit_lingering()
-        self._waiting.put_nowait(None)
+        self._has_result.set()
 
-    async def _encode(self, message: pb.StreamPublishRequest) -> _PendingPublish:
-        began_ns, size = perf_counter_ns(), message.ByteSize()
-        self._in_flight.count_request(size)
-        if not message.HasField("publish"):
-            return _PendingPublish([], [], size, began_ns)
-        try:
-            publishes = await self._publish.encode_batches(self._caller, message.publish)
-        except OttlaError as error:
-            return _PendingPublish([], [], size, began_ns, error)
-        return _PendingPublish(publishes, [], size, began_ns)
+    async def _accept(self, message: pb.StreamPublishRequest | None) -> None:
+        if message is None or not self._is_reading:
+            self._is_reading = False
+            return
+        pending = _PendingPublish(message.ByteSize(), len(message.publish.records), perf_counter_ns())
+        self._running.count_request(pending.size)
+        self._unanswered.append(pending)
+        self._unanswered_records += pending.records
+        if message.HasField("publish"):
+            try:
+                pending.publishes = await self._publish.encode_batches(self._caller, message.publish)
+            except OttlaError as error:
+                # The tracebacks would keep the message.
+                error.__cause__ = error.__context__ = None
+                self._finish(pending, error.with_traceback(None))
+                return
+        self._lingering.append(pending)
+        if self._linger_timer is None:
+            self._linger(0, MAX_LINGERS if len(self._unanswered) > PIPELINING_REQUESTS else 0)
 
     def _linger(self, previous_count: int, lingers_left: int) -> None:
         count = len(self._lingering)
@@ -108,7 +127,7 @@ class _PublishStream:
         self._stop_lingering()
         for pending in self._lingering:
             pending.outcomes.extend(map(self._submit, pending.publishes))
-            self._waiting.put_nowait(pending)
+            self._collect_outcomes(pending)
         self._lingering.clear()
 
     def _stop_lingering(self) -> None:
@@ -121,36 +140,54 @@ class _PublishStream:
         order = self._orders[publish.topic, publish.partition, publish.due is None]
         return self._publish.submit(self._caller, publish, MAX_WAIT_S, order)
 
+    def _collect_outcomes(self, pending: _PendingPublish) -> None:
+        """Finish a request at its first error or with its last offset, now or when that arrives."""
+        if self._is_closed:
+            return
+        while len(pending.offsets) < len(pending.outcomes):
+            outcome = pending.outcomes[len(pending.offsets)]
+            if not outcome.done():
+                outcome.add_done_callback(lambda _: self._collect_outcomes(pending))
+                return
+            if isinstance(result := outcome.result(), OttlaError):
+                self._finish(pending, result)
+                return
+            pending.offsets.append(result)
+        response = pb.StreamPublishResponse()
+        if pending.offsets:
+            response.published.CopyFrom(self._publish.answer(pending.publishes, pending.offsets, pending.began_ns))
+        self._finish(pending, response)
+
+    def _finish(self, pending: _PendingPublish, result: pb.StreamPublishResponse | OttlaError) -> None:
+        pending.result = result
+        pending.publishes, pending.outcomes, pending.offsets = [], [], []
+        self._running.release(pending.size)
+        if isinstance(result, OttlaError):
+            self._is_reading = False
+        if pending is self._unanswered[0]:
+            self._has_result.set()
+
     async def answer(self) -> OttlaError | None:
         """Write answers in the order of the requests. Returns the first error."""
-        pending = await self._waiting.get()
-        while pending is not None:
-            if pending.refusal is not None:
-                return pending.refusal
-            offsets = []
-            for outcome in pending.outcomes:
-                result = await outcome
-                if isinstance(result, OttlaError):
-                    return result
-                offsets.append(result)
-            response = pb.StreamPublishResponse()
-            if offsets:
-                published = self._publish.answer(pending.publishes, offsets, pending.began_ns)
-                response.published.CopyFrom(published)
-            pending = await self._write_and_take_next(response, pending.size)
+        unanswered = self._unanswered
+        while unanswered or self._is_reading:
+            result = unanswered[0].result if unanswered else None
+            if result is None:
+                self._has_result.clear()
+                await self._has_result.wait()
+            elif isinstance(result, OttlaError):
+                return result
+            else:
+                if len(unanswered) > 1 and unanswered[1].result is not None:
+                    self._stream.expect_more()
+                await self._stream.write(result)
+                self._unanswered_records -= unanswered.popleft().records
+                self._has_written.set()
         return None
-
-    async def _write_and_take_next(self, response: pb.StreamPublishResponse, size: int) -> _PendingPublish | None:
-        is_empty = self._waiting.empty()
-        following = None if is_empty else self._waiting.get_nowait()
-        if following is not None and all(outcome.done() for outcome in following.outcomes):
-            self._stream.expect_more()
-        await self._stream.write(response)
-        self._in_flight.release(size)
-        return await self._waiting.get() if is_empty else following
 
     def close(self) -> None:
         """Stop sending. The client must retry what was not answered."""
+        self._is_closed = True
         self._stop_lingering()
         for order in self._orders.values():
             order.stop_sending()
