@@ -5,7 +5,8 @@ with handshakes. The proxy gives such a listener the limits and the TLS of the o
 listens on a Unix socket, and serves only the calls of the proxy's connections (docs/decisions, 0045).
 
 If the listener requires logins, the proxy holds a connection's bytes until `ReadBudget` lets them pass, or until one of
-its calls has logged in.
+its calls has logged in. After that it never slows the connection, but closes it if it floods the node with calls that
+have no valid login.
 """
 
 import asyncio
@@ -26,11 +27,12 @@ import grpc.aio
 
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.ports import ListenerError, ListeningPort, SocketSecurity
-from ottla.cluster.security.authentication.failure_budget import limited_address
+from ottla.cluster.security.authentication.failure_budget import FailureBudget, limited_address
 from ottla.cluster.security.authentication.read_budget import FIRST_BYTES, TURN_BYTES, TURN_INTERVAL_S, ReadBudget
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.security.tls.tls_transport import client_certificate, limit_read_ahead
 from ottla.cluster.settings.endpoints import Endpoint
+from ottla.common.clock import real_time
 from ottla.common.node_log import get_logger
 
 log = get_logger("grpc")
@@ -41,6 +43,10 @@ PENDING_MAX = 4096
 """Connections without a login or a certificate. Above it, the oldest one of the address with the most is closed."""
 HELD_BYTES_MAX = FIRST_BYTES + TURN_BYTES
 """Further bytes of a connection without a login stay in its socket."""
+CALLS_WITHOUT_LOGIN_PER_S, CALLS_WITHOUT_LOGIN_BURST = 200, 1000
+"""A logged-in connection is closed above this. The rate leaves room for health checks, and the burst for the calls that
+a busy client makes before it has replaced an expired token. A flood piles up in gRPC's core while the node counts the
+burst, so one of 5,000 calls would stall other clients for seconds."""
 REFUSAL_S = 0.25
 """The time for a refusal to reach its client before the proxy closes the connection."""
 CLOSED_EVENT = getattr(select, "POLLRDHUP", select.POLLHUP)
@@ -78,6 +84,10 @@ class GrpcProxy:
         self._connections: dict[str, ProxiedConnection] = {}
         self._pending = FairShares[ProxiedConnection]()
         self._budget = ReadBudget[ProxiedConnection]()
+        burst_s = CALLS_WITHOUT_LOGIN_BURST / CALLS_WITHOUT_LOGIN_PER_S
+        self._calls_without_login = FailureBudget(CALLS_WITHOUT_LOGIN_PER_S, burst_s)
+        """By the name of the connection."""
+        self._now_s = real_time.perf_counter
         self._next_turns: asyncio.TimerHandle | None = None
         self._limited_log = RateLimitedLogger(log, LASTING_S)
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
@@ -190,6 +200,20 @@ class GrpcProxy:
         """Close a connection soon if its next login would have to wait behind the rest of a large refused request."""
         if connection in self._login_deadlines:
             asyncio.get_running_loop().call_later(REFUSAL_S, self._close_if_full, connection)
+
+    def count_call_without_login(self, connection: "ProxiedConnection") -> None:
+        """Close a logged-in connection that makes too many such calls. Before a login, `ReadBudget` limits them."""
+        if connection in self._login_deadlines or connection.name not in self._connections:
+            return
+        now_s = self._now_s()
+        self._calls_without_login.count_failure(connection.name, now_s)
+        if self._calls_without_login.wait_s(connection.name, now_s):
+            reason = (
+                f"more than {CALLS_WITHOUT_LOGIN_PER_S} calls per second have no valid login: renew the client's "
+                f"credentials, or let its proxy limit such calls"
+            )
+            self._log_refusal(connection, reason)
+            connection.abort()
 
     def _close_if_full(self, connection: "ProxiedConnection") -> None:
         if connection in self._login_deadlines and connection.is_full:

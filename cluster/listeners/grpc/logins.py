@@ -1,7 +1,8 @@
 """Identifies the client of each gRPC call, before its first message is read."""
 
 import asyncio
-from contextlib import AbstractAsyncContextManager, nullcontext
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -63,8 +64,11 @@ class SecureLogins(Logins):
         presented = PresentedCredentials(connection.name, header, connection.certificate)
         try:
             login = await login_of_call(self.security, caller, presented)
-        except (LoginFailedError, LoginUnavailableError):
-            self.proxy.note_failed_login(connection)
+        except (LoginFailedError, LoginUnavailableError, asyncio.CancelledError) as error:
+            # A client could cancel each call before its refusal.
+            self.proxy.count_call_without_login(connection)
+            if not isinstance(error, asyncio.CancelledError):
+                self.proxy.note_failed_login(connection)
             raise
         self.proxy.note_login(connection)
         caller = caller._replace(principal=login.principal)
@@ -75,13 +79,40 @@ class SecureLogins(Logins):
         """Cancel the block when the credentials expire or are revoked, and raise LoginFailedError."""
         return stream_session(self.security, caller, login)
 
+    def count_call_without_login(self, context: Context) -> None:
+        """Count a call that is served without a login against its connection."""
+        if (connection := self.proxy.find_connection(context.peer())) is not None:
+            self.proxy.count_call_without_login(connection)
+
+
+class UnknownMethods(grpc.GenericRpcHandler):
+    """Refuses any call as gRPC would, but checks its login first, so that a flood counts. Register it last."""
+
+    def __init__(self, logins: Logins) -> None:
+        self._logins = logins
+
+    def service(self, _details: grpc.HandlerCallDetails) -> Any:
+        """Return the same handler for every method."""
+        refuse: Any = self._refuse
+        return grpc.stream_stream_rpc_method_handler(refuse)
+
+    async def _refuse(self, _requests: object, context: Any) -> None:
+        with suppress(LoginFailedError, LoginUnavailableError):
+            await self._logins.log_in_call("", context)
+        try:
+            await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+        finally:
+            # grpc.aio stores the exception in the context, and its traceback has this frame.
+            del _requests, context
+
 
 class AnonymousHealth:
     """Serves gRPC's health service without a login. It does not read the request, which could be large, and so reports
     the state of the node for every service name.
     """
 
-    def __init__(self, states: health.aio.HealthServicer) -> None:
+    def __init__(self, states: health.aio.HealthServicer, count_call: Callable[[Context], None]) -> None:
+        self._count_call = count_call
         self._states: Any = states
         self._watchers = 0
 
@@ -95,10 +126,15 @@ class AnonymousHealth:
         return grpc.method_handlers_generic_handler(health.SERVICE_NAME, methods)
 
     async def _check(self, _requests: object, context: Any) -> Any:
+        self._count_call(context)
+        return await self._state(context)
+
+    async def _state(self, context: Any) -> Any:
         return await self._states.Check(health_pb2.HealthCheckRequest(), context)
 
-    async def _watch(self, requests: object, context: Any) -> Any:
+    async def _watch(self, _requests: object, context: Any) -> Any:
         """Poll the state. The library's Watch holds a lock while it writes, so one client could block all updates."""
+        self._count_call(context)
         if self._watchers >= WATCHERS_MAX:
             # After any other code, gRPC's clients take the node for unhealthy (gRFC A17), which anybody could cause.
             reason = f"this node already serves {WATCHERS_MAX} Watch calls: use Check"
@@ -107,7 +143,7 @@ class AnonymousHealth:
         try:
             last_state = None
             while True:
-                if (state := await self._check(requests, context)) != last_state:
+                if (state := await self._state(context)) != last_state:
                     await context.write(last_state := state)
                 await asyncio.sleep(WATCH_PAUSE_S)
         finally:

@@ -14,7 +14,7 @@ from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.limits.admission import MAX_WINDOW_BYTES, Admission, QueueLimits
-from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AnonymousLogins, SecureLogins
+from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AnonymousLogins, SecureLogins, UnknownMethods
 from ottla.cluster.listeners.grpc.registration import health_handler, reflection_handler, rpc_handlers
 from ottla.cluster.listeners.grpc.table import LARGE, SERVICES
 from ottla.cluster.listeners.grpc.transport.burst_check import can_serve_bursts
@@ -131,7 +131,9 @@ class GrpcListener:
         reflection = reflection_handler((*SERVICES, health.SERVICE_NAME), logins)
         self._server.add_generic_rpc_handlers((*rpc_handlers(services, dispatcher, logins), reflection))
         if self.security.requires_login:
-            self._server.add_generic_rpc_handlers((AnonymousHealth(self._health).generic_handler(),))
+            assert isinstance(logins, SecureLogins)
+            anonymous_health = AnonymousHealth(self._health, logins.count_call_without_login)
+            self._server.add_generic_rpc_handlers((anonymous_health.generic_handler(), UnknownMethods(logins)))
         else:
             self._server.add_generic_rpc_handlers((health_handler(self._health),))
         await self._set_health(health_pb2.HealthCheckResponse.NOT_SERVING)

@@ -10,7 +10,8 @@ BURST_S = 5.0
 class FailureBudget:
     """Tells how long an address must wait, so that it fails at most `rate` logins per second on average."""
 
-    def __init__(self, rate: int) -> None:
+    def __init__(self, rate: int, burst_s: float = BURST_S) -> None:
+        self._burst_s = burst_s
         self._cost_s = 1 / rate
         self._repaid_s: dict[str, float] = {}
         """For each address, the time at which its failures no longer count; the least recent failure comes first."""
@@ -23,7 +24,7 @@ class FailureBudget:
 
     def wait_s(self, address: str, now_s: float) -> float:
         """Return the time until the next login of an address may be checked."""
-        return max(self._repaid_s.get(address, now_s) - BURST_S - now_s, 0.0)
+        return max(self._repaid_s.get(address, now_s) - self._burst_s - now_s, 0.0)
 
 
 def limited_address(host: str) -> str:

@@ -54,6 +54,8 @@ OPEN_ACCEPTS = 128
 """The core passes on this many new calls before the loop must ask for more."""
 BURST_EVENTS, BURST_S = 128, 0.005
 """A burst ends after this many events or seconds. The handlers that it has woken run before the next one."""
+KNOWN_PATHS_MAX = 256
+"""The handlers of this many paths are cached. A service may accept any path, so clients can invent them."""
 WITHOUT_WAITING = 1e-9
 """A deadline in 1970."""
 BUFFER_HINT = 1
@@ -251,6 +253,8 @@ class BurstServer:
     def _find_method(self, path: bytes) -> _Method | None:
         name = path.decode(errors="replace")
         if handler := find_handler(self._services, name):
+            if len(self._methods) >= KNOWN_PATHS_MAX:
+                self._methods.clear()
             self._methods[path] = _Method(name.rpartition("/")[2], handler, function_of(handler))
         return self._methods.get(path)
 

@@ -151,7 +151,7 @@ def test_anonymous_health_watchers_are_few_and_further_ones_do_without(monkeypat
     monkeypatch.setattr(logins, "WATCHERS_MAX", 0)
     context = Mock(abort=AsyncMock(side_effect=grpc.aio.AbortError))
     with pytest.raises(grpc.aio.AbortError):
-        asyncio.run(logins.AnonymousHealth(Mock())._watch(None, context))
+        asyncio.run(logins.AnonymousHealth(Mock(), Mock())._watch(None, context))
     assert context.abort.call_args.args[0] is grpc.StatusCode.UNIMPLEMENTED
 
 
