@@ -26,7 +26,6 @@ from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.node.platform import HostMember
 from ottla.cluster.services.send_budget import SendBudget
-from ottla.cluster.settings.cgroup_limits import memory_share
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.node_log import get_logger
@@ -113,9 +112,8 @@ class HttpEndpoints:
             "Acknowledge": UnaryCall(pull.acknowledge),
         }
         self._calls.serve_calls(calls, broker.authorizer, broker.quotas)
-        traffic, memory = self.counters.traffic, memory_share(self._config)
         self._read.serve_readers(
-            GrpcRead(broker.messaging.reads, broker.admin, broker.authorizer, broker.quotas, traffic, memory)
+            GrpcRead(broker.messaging.reads, broker.admin, broker.authorizer, broker.quotas, self.counters.traffic)
         )
 
     async def end_http_calls(self) -> None:

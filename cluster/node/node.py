@@ -29,6 +29,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
 from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, ServerFactory, choose_server
 from ottla.cluster.listeners.http.server import HttpListener
@@ -107,6 +108,7 @@ class Node:
         """The broker behind the listeners, once the data directory is open."""
         self._access: NodeAccess | None = None
         self._request_memory = RequestMemory(memory_share(config))
+        self._streams = StreamLimiter()
         self._signalled, self._stop_requested = asyncio.Event(), asyncio.Event()
         self.serving = asyncio.Event()
         """Set once the broker is unfenced and its listeners are open."""
@@ -196,7 +198,8 @@ class Node:
                 http.console.events = NodeEvents(broker, self._process, self._access.audit if self._access else None)
                 memory = self._request_memory
                 for_consoles = grpc_services(broker, PEER, http.counters.requests, services.log_dir, memory)
-                steps, logins = Dispatcher(broker.authorizer, broker.quotas, memory), ForwardedLogins(network.grpc)
+                steps = Dispatcher(broker.authorizer, broker.quotas, memory, self._streams)
+                logins = ForwardedLogins(network.grpc)
                 network.grpc.add_generic_rpc_handlers(rpc_handlers(for_consoles, steps, logins))
             await self._run_broker(broker, node_listeners, services, http, network)
         finally:
@@ -256,7 +259,8 @@ class Node:
                 grpc = grpc_services(
                     broker, listener.endpoint.name, counters.requests, services.log_dir, self._request_memory
                 )
-                await listener.start(grpc, Dispatcher(broker.authorizer, broker.quotas, self._request_memory, metrics))
+                steps = Dispatcher(broker.authorizer, broker.quotas, self._request_memory, self._streams, metrics)
+                await listener.start(grpc, steps)
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
             background = [
                 tasks.create_task(self._announce(broker, node_listeners, counters.loop_delays)),
@@ -403,20 +407,10 @@ def grpc_services(
         GrpcPublishConditional(publish, broker.messaging.conditional),
         GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
         GrpcConsume(
-            broker.messaging.deliveries,
-            broker.admin,
-            broker.authorizer,
-            broker.environment.counters.traffic,
-            memory_share(broker.config),
-            unsent,
+            broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic, unsent
         ),
         GrpcRead(
-            broker.messaging.reads,
-            broker.admin,
-            broker.authorizer,
-            broker.quotas,
-            broker.environment.counters.traffic,
-            memory_share(broker.config),
+            broker.messaging.reads, broker.admin, broker.authorizer, broker.quotas, broker.environment.counters.traffic
         ),
         unsent,
     )

@@ -62,6 +62,11 @@ class FetchSubscriptions:
         """Whether all subscriptions have ended with errors and there are no new ones."""
 
     @property
+    def count(self) -> int:
+        """Return the number of subscriptions."""
+        return len(self._cursors)
+
+    @property
     def ready(self) -> int:
         """Return how many partitions may have new data."""
         return len(self._ready)

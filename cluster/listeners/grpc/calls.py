@@ -1,22 +1,36 @@
 """What a handler knows about its call. It cannot send a status: it returns, or raises an OttlaError."""
 
+import asyncio
 from collections.abc import Awaitable
-from typing import Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 
 import grpc.aio
 from google.protobuf.message import Message
 
 from ottla.cluster.listeners.grpc.caller import Context
 from ottla.cluster.listeners.grpc.limits.decoding import decode_request
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamSlot
 from ottla.cluster.listeners.grpc.limits.throttling import CallThrottle
 from ottla.cluster.listeners.grpc.table import Method
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE
+
+FIRST_MESSAGE_S = 30.0
+"""A consumer's stream that has sent nothing for this long ends. Producers open streams before they have records."""
+LAST_CHANCE_S = 1.0
+"""The end of that time is measured separately, so a node that was paused first reads what has arrived meanwhile."""
 
 RequestT = TypeVar("RequestT", bound=Message)
 ResponseT = TypeVar("ResponseT", bound=Message)
+
+
+class FirstMessageTimeoutError(OttlaError):
+    """A client has opened a stream, and has not said what it wants to read."""
+
+    code = ErrorCode.REQUEST_TIMED_OUT
+    retriable = True
 
 
 class Call:
@@ -38,12 +52,17 @@ class Call:
 class Stream(Call, Generic[RequestT, ResponseT]):
     """Reads and writes the messages of a stream, and pauses while the client is above its quota."""
 
-    def __init__(self, caller: Caller, context: Context, method: Method, quotas: ClientQuotas) -> None:
+    def __init__(
+        self, caller: Caller, context: Context, method: Method, quotas: ClientQuotas, slot: StreamSlot
+    ) -> None:
         super().__init__(caller, context)
+        self.slot = slot
+        """Counts the stream's memory."""
         self._method = method
         self._quotas = quotas
         self._throttle = CallThrottle(quotas, caller, method.quota)
-        self._throttles_reads = True
+        self._is_producer = method.quota == PRODUCER_BYTE_RATE
+        self._is_first_read = True
         self._decoding_error: OttlaError | None = None
         self.is_throttled = False
         """Whether a write has sent its response, and now waits for the client's quota."""
@@ -52,13 +71,15 @@ class Stream(Call, Generic[RequestT, ResponseT]):
         """Return the next request; None at the end of the stream.
 
         A request that cannot be decoded counts as the end, so that the handler still answers the earlier ones.
+        Raises FirstMessageTimeoutError.
         """
-        has_quota = self._throttles_reads and not self._quotas.is_empty
+        is_first, self._is_first_read = self._is_first_read, False
         # A consumer waits only before its first request, so that acknowledgements are not late.
-        self._throttles_reads = self._method.quota == PRODUCER_BYTE_RATE
+        has_quota = (is_first or self._is_producer) and not self._quotas.is_empty
         if has_quota:
             await self._throttle.wait_for_quota()
-        if (data := await self._context.read()) is grpc.aio.EOF:
+        data = await (self.read_first_bytes() if is_first and not self._is_producer else self._context.read())
+        if data is grpc.aio.EOF:
             return None
         try:
             request = await decode_request(self._method.request_type, data, self._method.max_bytes)
@@ -68,6 +89,24 @@ class Stream(Call, Generic[RequestT, ResponseT]):
         if has_quota:
             self._throttle.charge_message(PRODUCER_BYTE_RATE, request)
         return cast("RequestT", request)
+
+    async def read_first_bytes(self) -> Any:
+        """Return the first request without decoding it, or gRPC's EOF. Raises FirstMessageTimeoutError."""
+        loop = asyncio.get_running_loop()
+        try:
+            async with asyncio.timeout(None) as deadline:
+                timer = loop.call_later(
+                    FIRST_MESSAGE_S - LAST_CHANCE_S, lambda: deadline.reschedule(loop.time() + LAST_CHANCE_S)
+                )
+                try:
+                    return await self._context.read()
+                finally:
+                    timer.cancel()
+        except TimeoutError:
+            raise FirstMessageTimeoutError(
+                f"the first message of {self._method.name} did not arrive within {FIRST_MESSAGE_S:g} s: send it as "
+                "soon as the stream is open"
+            ) from None
 
     def expect_more(self) -> None:
         """Let the next response share a write to the socket with the one after it. Only the burst server can do that.

@@ -9,6 +9,7 @@ at any step when its client leaves or its deadline passes.
 """
 
 from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack
 from typing import Any, Protocol
 
 from google.protobuf.message import Message
@@ -19,6 +20,7 @@ from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.guards import CallHandler
 from ottla.cluster.listeners.grpc.limits.bounds import check_entries, check_nested_limits
 from ottla.cluster.listeners.grpc.limits.decoding import decode_request
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.limits.throttling import DELAY_MAX_S, CallThrottle
 from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard
@@ -38,8 +40,15 @@ class Dispatcher:
     """Takes the calls of one listener through their steps."""
 
     def __init__(
-        self, authorizer: Authorizer, quotas: ClientQuotas, capacity: "Capacity", metrics: "CallMetrics | None" = None
+        self,
+        authorizer: Authorizer,
+        quotas: ClientQuotas,
+        capacity: "Capacity",
+        streams: StreamLimiter | None = None,
+        metrics: "CallMetrics | None" = None,
     ) -> None:
+        """A node's gRPC listeners share `capacity` and `streams`."""
+        self.streams = streams or StreamLimiter()
         self._authorizer = authorizer
         self._quotas = quotas
         self._capacity = capacity
@@ -73,7 +82,7 @@ class Dispatcher:
         if method.limits is Limits.NESTED:
             await check_nested_limits(request)
         size = request.ByteSize()
-        self._capacity.take_or_refuse(size)
+        self._capacity.take_or_refuse(caller.principal, size)
         try:
             # 5. Quota. A client above its quota waits, or is refused if that would take too long.
             throttle = None if self._quotas.is_empty else CallThrottle(self._quotas, caller, method.quota)
@@ -94,7 +103,7 @@ class Dispatcher:
             self._metrics.count_error(error)
             raise
         finally:
-            self._capacity.release(size)
+            self._capacity.release(caller.principal, size)
         self._metrics.count_item_errors(response)
         return response
 
@@ -104,14 +113,19 @@ class Dispatcher:
             # 1. Login.
             caller, login = await logins.log_in_call(method.name, context)
 
-            # 2. Session. It ends the stream when the credentials expire or are revoked.
-            async with logins.session(caller, login):
+            async with AsyncExitStack() as held:
+                # 2. Memory, and the session, which ends the stream when the credentials expire or are revoked.
+                slot = held.enter_context(self.streams.open_slot(caller.principal))
+                await held.enter_async_context(logins.session(caller, login))
+
                 # 3. Quota and 4. decoding, for each message: the stream does these when the handler reads or writes.
-                stream: Stream[Message, Message] = Stream(caller, context, method, self._quotas)
+                stream: Stream[Message, Message] = Stream(caller, context, method, self._quotas, slot)
 
                 if method.limits is not Limits.BY_HANDLER:
                     # The only request takes steps 3 to 8 of a unary call instead.
-                    request = await decode_request(method.request_type, await context.read(), method.max_bytes)
+                    request = await decode_request(
+                        method.request_type, await stream.read_first_bytes(), method.max_bytes
+                    )
                     await self.answer_request(method, caller, request, lambda allowed: handler(allowed, stream))
                     return
 
@@ -133,10 +147,10 @@ class Dispatcher:
 class Capacity(Protocol):
     """Limits the running requests: by their size for gRPC, and by their number for HTTP."""
 
-    def take_or_refuse(self, size: int, /) -> None:
+    def take_or_refuse(self, principal: str, size: int, /) -> None:
         """Count a request. Raises OttlaError if there is no room for it."""
 
-    def release(self, size: int, /) -> None:
+    def release(self, principal: str, size: int, /) -> None:
         """Stop counting a request."""
 
 

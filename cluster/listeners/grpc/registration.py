@@ -22,6 +22,7 @@ from ottla.cluster.listeners.grpc.caller import Context
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.limits.decoding import decode_request
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.listeners.grpc.table import METHODS, STANDARD_REQUEST_BYTES_MAX
 from ottla.cluster.listeners.grpc.transport.method_handlers import HandlerFunction, run_handler
@@ -46,15 +47,17 @@ def rpc_handlers(services: Iterable[object], dispatcher: Dispatcher, logins: Log
     return [grpc.method_handlers_generic_handler(name, methods) for name, methods in by_service.items()]
 
 
-def reflection_handler(services: Iterable[str], logins: Logins) -> grpc.GenericRpcHandler:
+def reflection_handler(services: Iterable[str], logins: Logins, streams: StreamLimiter) -> grpc.GenericRpcHandler:
     """Return gRPC's reflection service, which needs a login but no rights."""
     name = "ServerReflectionInfo"
     servicer = reflection.aio.ReflectionServicer((*services, reflection.SERVICE_NAME))
 
     async def serve(context: Context) -> None:
         try:
-            async with logins.session(*await logins.log_in_call(name, context)):
-                await run_handler(servicer.ServerReflectionInfo, _reflection_requests(context), context)
+            caller, login = await logins.log_in_call(name, context)
+            with streams.open_slot(caller.principal):
+                async with logins.session(caller, login):
+                    await run_handler(servicer.ServerReflectionInfo, _reflection_requests(context), context)
         except OttlaError as error:
             await abort(context, error)
 

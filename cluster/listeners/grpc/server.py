@@ -128,7 +128,7 @@ class GrpcListener:
         """Register the services and start serving. Raises ListenerError."""
         self._messaging, name = services.messaging, self.endpoint.name
         logins = AnonymousLogins(name) if self._proxy is None else SecureLogins(name, self.security, self._proxy)
-        reflection = reflection_handler((*SERVICES, health.SERVICE_NAME), logins)
+        reflection = reflection_handler((*SERVICES, health.SERVICE_NAME), logins, dispatcher.streams)
         self._server.add_generic_rpc_handlers((*rpc_handlers(services, dispatcher, logins), reflection))
         if self.security.requires_login:
             assert isinstance(logins, SecureLogins)

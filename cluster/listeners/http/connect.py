@@ -23,6 +23,7 @@ from ottla.cluster.listeners.http.message_formats import FORMS, MessageFormat, u
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
@@ -32,8 +33,8 @@ if TYPE_CHECKING:
     from ottla.cluster.listeners.http.peer import HttpPeer
 
 CALLS_MAX = 960
-"""Maximum number of concurrent calls, most of them long polls. The listener accepts more connections, so that health
-checks always get through.
+"""Maximum number of concurrent calls, most of them long polls, without the reserve. The listener accepts more
+connections, so that health checks always get through.
 """
 MAX_BYTES_PER_STEP = 4 << 10
 """Longer messages are converted in a thread."""
@@ -60,15 +61,15 @@ class _RunningCalls:
     """Limits the number of calls. The listener has already limited their bodies."""
 
     def __init__(self) -> None:
-        self._count = 0
+        self._limit = SharedLimit(CALLS_MAX)
 
-    def take_or_refuse(self, _size: int) -> None:
-        if self._count >= CALLS_MAX:
-            raise BusyError(f"this node is already serving {CALLS_MAX} calls over HTTP")
-        self._count += 1
+    def take_or_refuse(self, principal: str, _size: int) -> None:
+        if not self._limit.has_room(principal):
+            raise BusyError(f"this node is already serving {self._limit.total} calls over HTTP")
+        self._limit.add(principal)
 
-    def release(self, _size: int) -> None:
-        self._count -= 1
+    def release(self, principal: str, _size: int) -> None:
+        self._limit.release(principal)
 
 
 class ConnectCalls:

@@ -28,6 +28,7 @@ from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
+from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.cluster.services.send_budget import Reservation
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -63,7 +64,7 @@ class HttpRead:
         self._calls = calls
         self._handler: GrpcRead | None = None
         self._open = OpenCalls()
-        self._readers = 0
+        self._readers = SharedLimit(READERS_MAX)
 
     def serve_readers(self, handler: GrpcRead) -> None:
         """Begin to serve. Until now, readers were told to reconnect."""
@@ -109,21 +110,23 @@ class HttpRead:
         if self._handler is None:
             raise BusyError("this node is still starting: use another one")
         self._open.refuse_if_stopping()
-        with self._reader_slot():
+        with self._reader_slot(sender.caller.principal):
             write = partial(_send_event, sender, unsent_event)
             await self._open.finish(self._handler.serve(sender.caller, request, sender.reserve_response(), write))
 
     @contextmanager
-    def _reader_slot(self) -> Iterator[None]:
-        if self._readers >= READERS_MAX:
-            raise TooManyStreamsError(f"this node already serves {READERS_MAX} readers over HTTP: use another one")
-        self._calls.take_or_refuse(0)
-        self._readers += 1
+    def _reader_slot(self, principal: str) -> Iterator[None]:
+        if not self._readers.has_room(principal):
+            raise TooManyStreamsError(
+                f"this node already serves {self._readers.total} readers over HTTP: use another one"
+            )
+        self._calls.take_or_refuse(principal, 0)
+        self._readers.add(principal)
         try:
             yield
         finally:
-            self._readers -= 1
-            self._calls.release(0)
+            self._readers.release(principal)
+            self._calls.release(principal, 0)
 
 
 def _read_request(request: HttpRequest) -> pb.ReadRequest:

@@ -17,8 +17,10 @@ if TYPE_CHECKING:
 
 log = get_logger("http")
 
-CONNECTIONS_MAX = 1216
-"""Slightly more than all calls and requests of the console together, to leave room for Prometheus and health checks."""
+CONNECTIONS_MAX = 1336
+"""Slightly more than all calls, their reserve and the requests of the console together, to leave room for Prometheus
+and health checks.
+"""
 BUFFER_BYTES = 16 << 10
 """Up to twice this size is read ahead from a connection."""
 

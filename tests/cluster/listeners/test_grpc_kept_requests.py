@@ -22,6 +22,7 @@ from ottla.v1 import messaging_pb2 as pb
 from tests.cluster.listeners.test_consume import Idle, Rounds
 from tests.cluster.listeners.test_grpc_produce import produce
 from tests.support.callers import ANYBODY
+from tests.support.dispatchers import any_slot
 
 PAUSE_S = 20
 """Long enough for a keepalive, which the client never reads."""
@@ -36,6 +37,7 @@ class DeafClient:
     def __init__(self, requests: list[Message]) -> None:
         self._requests = requests
         self.sent = 0
+        self.slot = any_slot()
 
     def peer(self) -> str:
         return "ipv4:127.0.0.1:50000"

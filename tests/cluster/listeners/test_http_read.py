@@ -144,18 +144,24 @@ async def test_readers_reconnect_while_a_node_starts_or_stops() -> None:
         assert (await chunk(await node.get())).startswith(RETRY)
 
 
-async def test_readers_count_as_calls_and_leave_room_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_readers_leave_room_for_other_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(read_events, "READERS_MAX", 1)
     monkeypatch.setattr(connect, "CALLS_MAX", 2)
     async with serving() as node:
         reader, publisher = await node.get(), await Client.to(node.listener.port)
         assert (await chunk(await node.get())).startswith(RETRY)
         assert (await publisher.call(HELLO))[0] == 200
-        monkeypatch.setattr(connect, "CALLS_MAX", 1)
-        assert (await publisher.call(HELLO))[0] == 503
         reader.writer.close()
         await node.ended.wait()
         assert await chunk(await node.get()) == FIRST_EVENT
+
+
+async def test_readers_count_as_calls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connect, "CALLS_MAX", 1)
+    async with serving() as node:
+        reader, publisher = await node.get(), await Client.to(node.listener.port)
+        assert await chunk(reader) == FIRST_EVENT
+        assert (await publisher.call(HELLO))[0] == 503
 
 
 async def test_an_unread_event_is_counted_and_dropped_when_its_client_leaves() -> None:

@@ -14,28 +14,30 @@ from ottla.cluster.listeners.grpc.limits.request_memory import (
     StreamMemory,
 )
 
+ANNA, EVE = "User:anna", "User:eve"
+
 
 def test_large_requests_are_refused_while_others_fill_the_limit_and_small_ones_never() -> None:
     memory = RequestMemory(1)
     assert memory.limit_bytes == MIN_LIMIT_BYTES
-    memory.take_or_refuse(MIN_LIMIT_BYTES)
+    memory.take_or_refuse(ANNA, MIN_LIMIT_BYTES)
     with pytest.raises(RequestMemoryError, match=f"requests of {MIN_LIMIT_BYTES} bytes") as refused:
-        memory.take_or_refuse(FREE_BYTES + 1)
+        memory.take_or_refuse(ANNA, FREE_BYTES + 1)
     assert refused.value.retriable
-    memory.take_or_refuse(FREE_BYTES)
-    memory.release(FREE_BYTES)
-    memory.release(MIN_LIMIT_BYTES)
-    memory.take_or_refuse(FREE_BYTES + 1)
+    memory.take_or_refuse(ANNA, FREE_BYTES)
+    memory.release(ANNA, FREE_BYTES)
+    memory.release(ANNA, MIN_LIMIT_BYTES)
+    memory.take_or_refuse(ANNA, FREE_BYTES + 1)
 
 
 def test_one_request_is_always_served_however_large_it_is() -> None:
-    RequestMemory().take_or_refuse(LIMIT_BYTES + 1)
+    RequestMemory().take_or_refuse(ANNA, LIMIT_BYTES + 1)
 
 
 @pytest.mark.virtual_time
 async def test_a_stream_is_read_no_further_while_the_node_or_the_stream_is_full() -> None:
     memory = RequestMemory()
-    stream, other = StreamMemory(memory, 2), StreamMemory(memory, 2)
+    stream, other = StreamMemory(memory, ANNA, 2), StreamMemory(memory, ANNA, 2)
     async with asyncio.TaskGroup() as tasks:
         # The stream has too many bytes in progress, then too many requests, then the node has too much.
         for busy, sizes in ((stream, (STREAM_BYTES,)), (stream, (1, 1)), (other, (LIMIT_BYTES,))):
@@ -50,3 +52,19 @@ async def test_a_stream_is_read_no_further_while_the_node_or_the_stream_is_full(
     stream.release_all()
     assert stream.is_empty
     assert memory.held_bytes == 0
+
+
+@pytest.mark.virtual_time
+async def test_a_principal_that_fills_the_limit_delays_only_its_own_requests() -> None:
+    memory = RequestMemory(1 << 20)
+    greedy, modest = StreamMemory(memory, EVE, 2), StreamMemory(memory, ANNA, 2)
+    memory.count_request(EVE, 2 * LIMIT_BYTES)
+    async with asyncio.TaskGroup() as tasks:
+        waiting = tasks.create_task(greedy.wait_for_room())
+        await asyncio.wait_for(modest.wait_for_room(), 1)
+        memory.take_or_refuse(ANNA, FREE_BYTES + 1)
+        memory.release(ANNA, FREE_BYTES + 1)
+        with pytest.raises(RequestMemoryError):
+            memory.take_or_refuse(EVE, FREE_BYTES + 1)
+        assert not waiting.done()
+        memory.release(EVE, 2 * LIMIT_BYTES)

@@ -14,7 +14,14 @@ from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import KEEPALIVE_S, LINGER_S, ClientStream, serve
+from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import (
+    KEEPALIVE_S,
+    LINGER_S,
+    SUBSCRIPTION_BYTES,
+    ClientStream,
+    serve,
+)
+from ottla.cluster.listeners.grpc.limits.stream_limiter import STREAM_BYTES, StreamLimiter
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.send_budget import SendBudget
@@ -26,6 +33,7 @@ from ottla.v1 import log_pb2 as pb
 from tests.cluster.replication.replicas import append
 from tests.cluster.served import Served
 from tests.support.callers import ANYBODY
+from tests.support.dispatchers import any_slot
 from tests.support.fetch_service import leading
 
 QUIET = pb.StreamFetchResponse()
@@ -36,6 +44,7 @@ class Call:
 
     def __init__(self) -> None:
         self.partition = leading()
+        self.slot = any_slot()
         self.holds = True
         self.heard: list[tuple[float, pb.StreamFetchResponse]] = []
         self.ended_s: float | None = None
@@ -223,21 +232,26 @@ def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
 
 
 @pytest.mark.virtual_time
-async def test_an_overloaded_node_asks_the_newest_streams_to_retry() -> None:
-    first, second, third = Call(), Call(), Call()
-    fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget())
-    fetch.stream_limiter.max_streams = 1
+async def test_subscriptions_count_against_the_memory_for_streams() -> None:
+    call, limiter = Call(), StreamLimiter(STREAM_BYTES + 3 * SUBSCRIPTION_BYTES)
+    call.slot = limiter.open_slot(ANYBODY.principal)
     async with asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(first.served(fetch))
-        first.say("t")
+        tasks.create_task(call.served())
+        call.say("a", "b", "c")
+        call.say("d", unsubscribe=[{"topic": "a"}])
         await asyncio.sleep(1)
-        await second.served(fetch)
-        assert second.refused is grpc.StatusCode.UNAVAILABLE
-        assert first.ended_s is None
-        serving.cancel()
-    third.say("t", max_bytes=-1)
-    await third.served(fetch)
-    assert third.refused is grpc.StatusCode.INVALID_ARGUMENT
+        assert call.ended_s is None
+        call.say("e")
+        await asyncio.sleep(1)
+        assert call.refused is grpc.StatusCode.UNAVAILABLE
+
+
+@pytest.mark.virtual_time
+async def test_a_subscription_to_a_name_that_no_topic_can_have_is_refused() -> None:
+    call = Call()
+    call.say("t" * 250)
+    await asyncio.wait_for(call.served(), 1)
+    assert call.refused is grpc.StatusCode.INVALID_ARGUMENT
 
 
 def test_the_calls_of_a_connection_that_reads_nothing_stop_at_the_limit() -> None:

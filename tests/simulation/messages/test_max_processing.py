@@ -20,6 +20,7 @@ from ottla.lab.sim_cluster import SimCluster
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
 from tests.support.callers import ANYBODY
+from tests.support.dispatchers import any_slot
 from tests.support.small_cluster import small_cluster
 
 pytestmark = pytest.mark.virtual_time
@@ -85,7 +86,7 @@ class Group:
         context: Any = SimpleNamespace(read=read, write=client.write, peer=client.peer)
         try:
             await GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters()).serve(
-                ANYBODY, Stream(ANYBODY, context, METHODS["Consume"], quotas)
+                ANYBODY, Stream(ANYBODY, context, METHODS["Consume"], quotas, any_slot())
             )
         except OttlaError as error:
             if status_code(error) is not grpc.StatusCode.UNAVAILABLE:

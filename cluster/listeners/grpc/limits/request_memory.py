@@ -5,6 +5,7 @@ A large request takes several times its size in memory: as a message, as a batch
 
 import asyncio
 
+from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.errors import ErrorCode, OttlaError
 
 LIMIT_BYTES = 256 << 20
@@ -25,47 +26,54 @@ class RequestMemoryError(OttlaError):
 
 
 class RequestMemory:
-    """Counts the size of running requests."""
+    """Counts the size of running requests by principal."""
 
     def __init__(self, memory: int | None = None) -> None:
         """`memory` is the number of bytes that the process may use, or None for no limit."""
         self.limit_bytes = LIMIT_BYTES
         if memory is not None:
             self.limit_bytes = min(LIMIT_BYTES, max(MIN_LIMIT_BYTES, memory // MEMORY_DIVISOR))
-        self.held_bytes = 0
-        self._released = asyncio.Event()
+        self._limit = SharedLimit(self.limit_bytes)
+        self._waiting: dict[str, asyncio.Event] = {}
+        """For each principal with streams that wait for room."""
 
-    def take_or_refuse(self, size: int) -> None:
+    @property
+    def held_bytes(self) -> int:
+        """The size of all running requests."""
+        return self._limit.total
+
+    def take_or_refuse(self, principal: str, size: int) -> None:
         """Count a unary request. Raises RequestMemoryError if it exceeds the limit."""
-        if size > FREE_BYTES and self.held_bytes and self.held_bytes + size > self.limit_bytes:
+        if size > FREE_BYTES and self.held_bytes and not self._limit.has_room(principal, size):
             raise RequestMemoryError(
-                f"this node is processing requests of {self.held_bytes} bytes, limit {self.limit_bytes}: send these "
+                f"this node is processing requests of {self.held_bytes} bytes, limit {self._limit.limit}: send these "
                 f"{size} bytes again in a moment, or to another node"
             )
-        self.count_request(size)
+        self.count_request(principal, size)
 
-    def count_request(self, size: int) -> None:
+    def count_request(self, principal: str, size: int) -> None:
         """Count a request."""
-        self.held_bytes += size
+        self._limit.add(principal, size)
 
-    def release(self, size: int) -> None:
+    def release(self, principal: str, size: int) -> None:
         """Stop counting a request whose outcome is known."""
-        self.held_bytes -= size
-        if self.held_bytes < self.limit_bytes:
-            self._released.set()
+        self._limit.release(principal, size)
+        if self._waiting:
+            for waiting in tuple(filter(self._limit.has_room, self._waiting)):
+                self._waiting.pop(waiting).set()
 
-    async def wait_for_room(self) -> None:
-        """Wait until another request may be read from a stream."""
-        while self.held_bytes >= self.limit_bytes:
-            self._released.clear()
-            await self._released.wait()
+    async def wait_for_room(self, principal: str) -> None:
+        """Wait until another request may be read from one of a principal's streams."""
+        while not self._limit.has_room(principal):
+            await self._waiting.setdefault(principal, asyncio.Event()).wait()
 
 
 class StreamMemory:
     """Counts the running requests of one stream, and delays reading the next one until there is room for it."""
 
-    def __init__(self, memory: RequestMemory, max_requests: int) -> None:
+    def __init__(self, memory: RequestMemory, principal: str, max_requests: int) -> None:
         self._memory = memory
+        self._principal = principal
         self._max_requests = max_requests
         self.requests = 0
         self._bytes = 0
@@ -76,19 +84,19 @@ class StreamMemory:
         while self.requests >= self._max_requests or self._bytes >= STREAM_BYTES:
             self._released.clear()
             await self._released.wait()
-        await self._memory.wait_for_room()
+        await self._memory.wait_for_room(self._principal)
 
     def count_request(self, size: int) -> None:
         """Count a request."""
         self.requests += 1
         self._bytes += size
-        self._memory.count_request(size)
+        self._memory.count_request(self._principal, size)
 
     def release(self, size: int) -> None:
         """Stop counting a request whose outcome is known."""
         self.requests -= 1
         self._bytes -= size
-        self._memory.release(size)
+        self._memory.release(self._principal, size)
         self._released.set()
 
     @property
@@ -98,5 +106,5 @@ class StreamMemory:
 
     def release_all(self) -> None:
         """Stop counting the requests of an ended stream: they will not be answered."""
-        self._memory.release(self._bytes)
+        self._memory.release(self._principal, self._bytes)
         self.requests = self._bytes = 0

@@ -1,18 +1,17 @@
-"""Limits the number of open streams, since each takes memory, and how fast they start."""
+"""Limits the memory of a node's open gRPC streams, of all methods and listeners together."""
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from typing import Self
 
-from ottla.cluster.event_loop.round_limiter import RoundLimiter
+from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.errors import ErrorCode, OttlaError
 
-MAX_STREAMS = 20_000
-STREAM_BYTES = 64 << 10
-"""Memory that is reserved for each stream."""
+STREAM_BYTES = 32 << 10
+"""What an open stream counts as. An idle one takes 26 to 28 KB."""
+DEFAULT_LIMIT_BYTES = 60_000 * STREAM_BYTES
 
 
 class TooManyStreamsError(OttlaError):
-    """The node has too many open streams to accept another."""
+    """The node has no room for another stream or subscription."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
     retriable = True
@@ -20,23 +19,44 @@ class TooManyStreamsError(OttlaError):
 
 
 class StreamLimiter:
-    """Limits the open streams of one kind to what fits into the process's `memory`, in bytes or None for no limit."""
+    """Counts the memory of open streams by principal."""
 
-    def __init__(self, memory: int | None) -> None:
-        self.max_streams = MAX_STREAMS if memory is None else min(MAX_STREAMS, memory // STREAM_BYTES)
-        self.open_streams = 0
-        self.round_limiter = RoundLimiter()
+    def __init__(self, limit_bytes: int = DEFAULT_LIMIT_BYTES) -> None:
+        self._limit = SharedLimit(limit_bytes)
 
-    @asynccontextmanager
-    async def slot(self, call: str) -> AsyncIterator[None]:
-        """Count one stream of the method `call`. Raises TooManyStreamsError."""
-        if self.open_streams >= self.max_streams:
+    def open_slot(self, principal: str) -> "StreamSlot":
+        """Count one stream until the returned context manager ends. Raises TooManyStreamsError."""
+        return StreamSlot(self._limit, principal)
+
+
+class StreamSlot:
+    """The part of the limit that one stream takes."""
+
+    __slots__ = ("_limit", "_principal", "_size")
+
+    def __init__(self, limit: SharedLimit, principal: str) -> None:
+        self._limit = limit
+        self._principal = principal
+        self._size = 0
+        self.set_extra_bytes(0)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._limit.release(self._principal, self._size)
+        self._size = 0
+
+    def set_extra_bytes(self, extra_bytes: int) -> None:
+        """Set what the stream takes beyond STREAM_BYTES, such as its subscriptions. Raises TooManyStreamsError."""
+        growth = STREAM_BYTES + extra_bytes - self._size
+        if growth <= 0:
+            self._limit.release(self._principal, -growth)
+        elif self._limit.has_room(self._principal, growth):
+            self._limit.add(self._principal, growth)
+        else:
             raise TooManyStreamsError(
-                f"this node already serves {self.open_streams} {call} calls: use fewer calls, or retry later"
+                f"this node has room for {self._limit.limit // STREAM_BYTES} streams, or fewer with many "
+                f"subscriptions, and none is left for {self._principal}: use fewer streams, or another node"
             )
-        self.open_streams += 1
-        try:
-            await self.round_limiter.acquire()
-            yield
-        finally:
-            self.open_streams -= 1
+        self._size += growth

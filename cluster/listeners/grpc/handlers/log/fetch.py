@@ -2,10 +2,10 @@
 
 import msgspec
 
+from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.handlers.plain_records import PlainRecords, ResponseBudget
-from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService, Isolation
 from ottla.cluster.services.send_budget import Reservation, SendBudget
@@ -46,8 +46,8 @@ class GrpcFetch:
             self.max_response_bytes = min(MAX_RESPONSE_BYTES, memory // 128)
         self._errors = errors
         self._plain = PlainRecords()
-        self.stream_limiter = StreamLimiter(memory)
-        """Limits the number of StreamFetch calls."""
+        self.round_limiter = RoundLimiter()
+        """Limits how many StreamFetch calls start or send in one iteration of the event loop."""
 
     async def fetch(
         self, caller: Caller, request: pb.FetchRequest, time_left_s: float | None, reservation: Reservation

@@ -83,7 +83,7 @@ class GrpcProduce:
 
     async def stream(self, caller: Caller, stream: Stream[pb.StreamProduceRequest, pb.StreamProduceResponse]) -> None:
         """Append in order of arrival, and answer in order of completion, until the client ends the stream."""
-        memory = StreamMemory(self._memory, MAX_IN_FLIGHT)
+        memory = StreamMemory(self._memory, caller.principal, MAX_IN_FLIGHT)
         session = _StreamSession(self, caller, stream, memory)
         try:
             async with asyncio.TaskGroup() as tasks:

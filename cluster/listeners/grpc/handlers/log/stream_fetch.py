@@ -16,10 +16,12 @@ from ottla.cluster.listeners.grpc.handlers.log.fetch import (
 )
 from ottla.cluster.listeners.grpc.handlers.plain_records import RecordExceedsFetchLimitError
 from ottla.cluster.listeners.grpc.limits.bounds import check_entries
+from ottla.cluster.listeners.grpc.limits.stream_limiter import TooManyStreamsError
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FROM_LEADER, FetchClient
 from ottla.cluster.services.subscriptions import FetchSubscriptions
 from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.topic_names import MAX_NAME_LENGTH
 from ottla.v1 import log_pb2 as pb
 
 MAX_CREDIT_BYTES = 64 << 20
@@ -30,6 +32,8 @@ LINGER_S = 1.0
 """How long a call without subscriptions stays open, so that the client can add one."""
 PARTITIONS_MAX = 100
 """Maximum number of partitions in one response, or subscribed in one iteration of the event loop."""
+SUBSCRIPTION_BYTES = 1 << 10
+"""The memory of one subscription. One to an unknown topic takes it, too, until the client has read its error."""
 NO_CREDIT = (
     "the first message of StreamFetch has no credit_bytes, so nothing may be sent: grant as many bytes as the client "
     "can buffer, and grant them again when it has read them"
@@ -42,19 +46,15 @@ async def serve(fetch: GrpcFetch, caller: Caller, stream: ClientStream) -> None:
     """Serve subscriptions until the client disconnects, half-closes the stream and has no credit left, or has no
     subscriptions.
     """
-    async with fetch.stream_limiter.slot("StreamFetch"):
-        await _serve(fetch, caller, stream)
-
-
-async def _serve(fetch: GrpcFetch, caller: Caller, stream: ClientStream) -> None:
+    await fetch.round_limiter.acquire()
     first = await stream.read()
     if first is None:
         return
     session = _FetchStream(fetch, caller, stream)
-    await session.apply_first(first)
-    # The stream may stay open for days, so it keeps no request.
-    del first
     try:
+        await session.apply_first(first)
+        # The stream may stay open for days, so it keeps no request.
+        del first
         async with asyncio.TaskGroup() as tasks:
             reading = tasks.create_task(session.read())
             await session.send()
@@ -84,8 +84,8 @@ class _FetchStream:
         self._loop = asyncio.get_running_loop()
         self._sent_s = self._loop.time()
         self._idle_timer = self._loop.call_later(KEEPALIVE_S, self._check_idle)
-        self.refusal: InvalidRequestError | RecordExceedsFetchLimitError | None = None
-        """The error that ends the call: an invalid request, or a record that is too large for the client."""
+        self.refusal: InvalidRequestError | TooManyStreamsError | RecordExceedsFetchLimitError | None = None
+        """The error that ends the call."""
 
     async def read(self) -> None:
         """Process subscriptions and credit until the client half-closes the stream or sends an invalid request."""
@@ -107,7 +107,7 @@ class _FetchStream:
     ) -> None:
         try:
             await apply(message)
-        except InvalidRequestError as error:
+        except (InvalidRequestError, TooManyStreamsError) as error:
             # The traceback refers to the request.
             self.refusal = error.with_traceback(None)
             self._schedule()
@@ -132,8 +132,17 @@ class _FetchStream:
         for number, subscription in enumerate(message.subscribe, 1):
             if number % PARTITIONS_MAX == 0:
                 await asyncio.sleep(0)
+            if (length := len(subscription.topic)) > MAX_NAME_LENGTH:
+                raise InvalidRequestError(
+                    f"a subscription's topic has {length} characters: a topic's name has at most {MAX_NAME_LENGTH}"
+                )
             self._subscriptions.add(fetch_from(subscription))
+            self._count_subscriptions()
+        self._count_subscriptions()
         self._on_change()
+
+    def _count_subscriptions(self) -> None:
+        self._stream.slot.set_extra_bytes(SUBSCRIPTION_BYTES * self._subscriptions.count)
 
     def close(self) -> None:
         """End all subscriptions."""
@@ -156,7 +165,7 @@ class _FetchStream:
         """Request a slot in which `send` sends a response or ends the call."""
         if not self._is_scheduled:
             self._is_scheduled = True
-            self._fetch.stream_limiter.round_limiter.call(self._slot_granted.set)
+            self._fetch.round_limiter.call(self._slot_granted.set)
 
     async def send(self) -> None:
         """Send responses while there is credit, one per slot, with keepalives in between. This never ends during a

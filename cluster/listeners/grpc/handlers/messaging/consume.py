@@ -16,7 +16,6 @@ from ottla.cluster.listeners.grpc.handlers.messaging.processing_limit import (
 from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
 from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_delay, check_group, check_topics
 from ottla.cluster.listeners.grpc.limits.bounds import check_entries
-from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
@@ -83,49 +82,47 @@ class GrpcConsume:
         metadata_view: MetadataView,
         authorizer: Authorizer,
         traffic: TrafficCounters,
-        memory: int | None = None,
         unsent: SendBudget | None = None,
     ) -> None:
-        """`memory` is the number of bytes that the process may use, or None for no limit."""
         self._consumers = consumers
         self._metadata_view = metadata_view
         self._authorizer = authorizer
         self._traffic = traffic
         self._unsent = unsent or SendBudget()
-        self._streams = StreamLimiter(memory)
+        self._start_limiter = RoundLimiter()
         self._keepalive_timers = CoarseTimers(MAX_KEEPALIVES_PER_STEP)
         self._processing_timers = CoarseTimers()
         self._leave_limiter = RoundLimiter()
 
     async def serve(self, caller: Caller, stream: ClientStream) -> None:
         """Serve until the client disconnects, has drained its stream, or sends an invalid request."""
-        async with self._streams.slot("Consume"):
-            first = await stream.read()
-            subscription = _subscription(first)
-            consumer = self._consumers.open(caller, await self._options(subscription, caller))
-            session = _ConsumeSession(
-                consumer,
-                subscription,
-                stream,
-                self._keepalive_timers,
-                self._processing_timers,
-                self._leave_limiter,
-                self._traffic,
-            )
-            # The stream may stay open for days, so it keeps no request.
-            del first, subscription
-            try:
-                async with asyncio.TaskGroup() as tasks:
-                    reading = tasks.create_task(session.read())
-                    failure = await session.send(self._unsent.reserve(caller.principal, stream.peer()))
-                    reading.cancel()
-            finally:
-                # Records in flight become available to other consumers at once.
-                session.stop_keepalives()
-                session.processing.stop()
-                consumer.abandon()
-            if failure is not None:
-                raise failure
+        await self._start_limiter.acquire()
+        first = await stream.read()
+        subscription = _subscription(first)
+        consumer = self._consumers.open(caller, await self._options(subscription, caller))
+        session = _ConsumeSession(
+            consumer,
+            subscription,
+            stream,
+            self._keepalive_timers,
+            self._processing_timers,
+            self._leave_limiter,
+            self._traffic,
+        )
+        # The stream may stay open for days, so it keeps no request.
+        del first, subscription
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                reading = tasks.create_task(session.read())
+                failure = await session.send(self._unsent.reserve(caller.principal, stream.peer()))
+                reading.cancel()
+        finally:
+            # Records in flight become available to other consumers at once.
+            session.stop_keepalives()
+            session.processing.stop()
+            consumer.abandon()
+        if failure is not None:
+            raise failure
 
     async def _options(self, subscription: pb.Subscription, caller: Caller) -> ConsumerOptions:
         """Return the consumer's options. Raises InvalidRequestError, AuthorizationError, UnknownTopicError."""

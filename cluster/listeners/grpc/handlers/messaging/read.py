@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.listeners.grpc.handlers import plain_records
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
@@ -16,7 +17,6 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     MAX_KEEPALIVES_PER_STEP,
     RESPONSE_BYTES_MAX,
 )
-from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.limits.throttling import PAUSE_MAX_S, CallThrottle
 from ottla.cluster.messaging.consumers.batch_read import READ_BYTES
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
@@ -64,16 +64,14 @@ class GrpcRead:
         authorizer: Authorizer,
         quotas: ClientQuotas,
         traffic: TrafficCounters,
-        memory: int | None = None,
     ) -> None:
-        """`memory` is the number of bytes that the process may use, or None for no limit."""
         self.service = service
         self.quotas = quotas
         self.traffic = traffic
         self.keepalive_timers = CoarseTimers(MAX_KEEPALIVES_PER_STEP)
         self._metadata_view = metadata_view
         self._authorizer = authorizer
-        self._streams = StreamLimiter(memory)
+        self._start_limiter = RoundLimiter()
 
     async def serve(
         self, caller: Caller, request: pb.ReadRequest, reservation: Reservation, write: WriteResponse
@@ -85,7 +83,8 @@ class GrpcRead:
         options = _options(request)
         try:
             await self.check_rights(caller, request.topic)
-            async with self._streams.slot("Read"), self.service.open_reader(options, _keepalive_s(request)) as reader:
+            await self._start_limiter.acquire()
+            async with self.service.open_reader(options, _keepalive_s(request)) as reader:
                 with reservation:
                     await _ReadSession(self, caller, request, reader, reservation).send_responses(write)
         except ControllerUnavailableError as error:

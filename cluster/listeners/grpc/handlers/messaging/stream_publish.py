@@ -52,7 +52,7 @@ async def serve(publish: GrpcPublish, caller: Caller, stream: ClientStream) -> N
     """Serve until the client has half-closed the stream and has all answers, or until the first error, which ends the
     call.
     """
-    memory = StreamMemory(publish.memory, MAX_IN_FLIGHT)
+    memory = StreamMemory(publish.memory, caller.principal, MAX_IN_FLIGHT)
     session = _PublishStream(publish, caller, stream, memory)
     try:
         async with asyncio.TaskGroup() as tasks:

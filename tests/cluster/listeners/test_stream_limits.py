@@ -1,0 +1,90 @@
+"""Which streams a node keeps open, in virtual time: all count against one limit, and silent consumers must leave."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+import grpc
+import grpc.aio
+import pytest
+
+from ottla.cluster.listeners.grpc.calls import FIRST_MESSAGE_S, Stream
+from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
+from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
+from ottla.cluster.listeners.grpc.limits.stream_limiter import STREAM_BYTES, StreamLimiter
+from ottla.cluster.listeners.grpc.table import METHODS
+from ottla.cluster.security.authorization.authorizer import AllowAll
+from ottla.cluster.security.caller import Caller
+from tests.support.callers import ANYBODY
+from tests.support.dispatchers import NO_QUOTAS, open_dispatcher
+
+pytestmark = pytest.mark.virtual_time
+
+
+class Client:
+    """The login and the server's context of one stream, whose handler reads until the end."""
+
+    def __init__(self, principal: str = "User:anna") -> None:
+        self.messages = asyncio.Queue[Any](10)
+        self.status: grpc.StatusCode | None = None
+        self._caller = ANYBODY._replace(principal=principal)
+
+    async def log_in_call(self, _method: str, _context: object) -> tuple[Caller, None]:
+        return self._caller, None
+
+    @asynccontextmanager
+    async def session(self, _caller: Caller, _login: None) -> AsyncIterator[None]:
+        yield
+
+    async def read(self) -> Any:
+        return await self.messages.get()
+
+    async def abort(self, code: grpc.StatusCode, *_details: object, **_trailers: object) -> None:
+        self.status = code
+        raise grpc.aio.AbortError
+
+    async def call(self, dispatcher: Dispatcher, method: str) -> None:
+        async def handler(stream: Stream[Any, Any]) -> None:
+            while await stream.read() is not None:
+                pass
+
+        client: Any = self
+        with suppress(grpc.aio.AbortError):
+            await dispatcher.serve_stream(client, METHODS[method], handler, client)
+            self.status = grpc.StatusCode.OK
+
+
+@pytest.mark.parametrize("method", ["Consume", "StreamFetch", "Read", "ReadStrayLog"])
+async def test_a_consumer_that_sends_no_first_message_is_ended(method: str) -> None:
+    client = Client()
+    await asyncio.wait_for(client.call(open_dispatcher(), method), FIRST_MESSAGE_S + 1)
+    assert client.status is grpc.StatusCode.DEADLINE_EXCEEDED
+
+
+@pytest.mark.parametrize(("method", "messages"), [("StreamPublish", 0), ("StreamProduce", 0), ("Consume", 1)])
+async def test_producers_and_subscribed_consumers_may_stay_idle(method: str, messages: int) -> None:
+    client = Client()
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(client.call(open_dispatcher(), method))
+        await asyncio.sleep(FIRST_MESSAGE_S - 0.5)
+        for _ in range(messages):
+            client.messages.put_nowait(b"")
+        await asyncio.sleep(100 * FIRST_MESSAGE_S)
+        client.messages.put_nowait(grpc.aio.EOF)
+    assert client.status is grpc.StatusCode.OK
+
+
+async def test_a_principal_that_takes_all_streams_does_not_lock_out_another() -> None:
+    dispatcher = Dispatcher(AllowAll(), NO_QUOTAS, RequestMemory(), StreamLimiter(16 * STREAM_BYTES))
+    greedy, modest, later = [Client("User:eve") for _ in range(18)], Client(), Client("User:eve")
+    async with asyncio.TaskGroup() as tasks:
+        for client, method in zip(greedy, ["StreamPublish", "Consume"] * 9, strict=True):
+            tasks.create_task(client.call(dispatcher, method))
+        tasks.create_task(modest.call(dispatcher, "Consume"))
+        await asyncio.sleep(1)
+        for client in (*greedy, modest, later):
+            client.messages.put_nowait(grpc.aio.EOF)
+    assert [client.status for client in greedy] == [grpc.StatusCode.OK] * 16 + [grpc.StatusCode.UNAVAILABLE] * 2
+    await later.call(dispatcher, "Consume")
+    assert modest.status is later.status is grpc.StatusCode.OK
