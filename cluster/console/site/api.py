@@ -63,7 +63,7 @@ class ConsoleApi:
             # The node's LoginLimiter bounds logins, and keeps room for addresses that do not fail.
             slot: AbstractContextManager[None] = nullcontext()
         else:
-            caller = await visitor.identify_caller()
+            caller = sender.caller = await visitor.identify_caller()
             if self._parts.config.console_read_only and request.method != "GET" and request.path != SESSION_PATH:
                 raise ConsoleDeniedError("the console is read-only (console.read.only): use the command line instead")
             body = await _read_body(request, sender, 0 if request.method == "GET" else BODY_BYTES_MAX)

@@ -1,21 +1,25 @@
 """Limits the memory for the bodies of all HTTP requests together."""
 
+from ottla.cluster.security.shared_limit import SharedLimit
+
 LIMIT_BYTES = 64 << 20
 FREE_BYTES = 16 << 10
 """This part of each body is not counted, so that long bodies do not block many short ones."""
 
 
 class BodyBudget:
-    """Counts the received bytes, not the announced ones."""
+    """Counts the received bytes of each principal, not the announced ones."""
 
     def __init__(self, limit_bytes: int = LIMIT_BYTES) -> None:
-        self._limit_bytes = limit_bytes
-        self._held_bytes = 0
+        self._limit = SharedLimit(limit_bytes)
 
-    def resize_body(self, before_bytes: int, now_bytes: int) -> bool:
-        """Change the size of one body. Returns False if the limit is exceeded; the change is then not counted."""
+    def resize_body(self, principal: str, before_bytes: int, now_bytes: int) -> bool:
+        """Change the size of one body. Returns False if there is no room; the change is then not counted."""
         more = max(0, now_bytes - FREE_BYTES) - max(0, before_bytes - FREE_BYTES)
-        if more > 0 and self._held_bytes + more > self._limit_bytes:
+        if more <= 0:
+            self._limit.release(principal, -more)
+        elif self._limit.has_room(principal, more):
+            self._limit.add(principal, more)
+        else:
             return False
-        self._held_bytes += more
         return True

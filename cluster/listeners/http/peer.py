@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Any, TypeVar
 
 import h11
@@ -10,13 +11,12 @@ from ottla.cluster.listeners.grpc.limits.item_limits import TooManyItemsError
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
+from ottla.cluster.listeners.progress import PROGRESS_CHECK_S, PROGRESS_DEADLINE_S
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.common.concurrency import wait_for_futures
 
 READ_BYTES = 16 << 10
-BODY_S = 60.0
-"""Time limit for a whole body. Half a megabyte per second is enough for the longest."""
 CONTINUE = h11.InformationalResponse(status_code=100, headers=[], reason=b"Continue")
 
 T = TypeVar("T")
@@ -42,6 +42,7 @@ class HttpPeer:
         """A handler that streams its response writes it to `response`."""
         self.response = response
         self.caller = caller
+        """A login sets the principal before the body is read, because the body counts for it until `forget`."""
         self._http = http
         self._reader = reader
         self._writer = writer
@@ -71,12 +72,9 @@ class HttpPeer:
             self._writer.write(self._http.send(CONTINUE) or b"")
         self.sending = True
         try:
-            async with asyncio.timeout(BODY_S):
-                return await self._receive_body(max_bytes)
-        except h11.RemoteProtocolError as error:
+            return await self._receive_body(max_bytes)
+        except (h11.RemoteProtocolError, OSError) as error:
             raise HttpPeerError(str(error)) from None
-        except OSError as error:
-            raise HttpPeerError(f"the body did not arrive within {BODY_S:g} s") from error
         finally:
             self.sending = False
 
@@ -85,16 +83,25 @@ class HttpPeer:
         while True:
             event = self._http.next_event()
             if event is h11.NEED_DATA:
-                self._http.receive_data(await self._reader.read(READ_BYTES))
+                self._http.receive_data(await self._read_before_deadline())
             elif isinstance(event, h11.Data):
                 body += event.data
                 if len(body) > max_bytes:
                     raise TooManyItemsError(_too_long(max_bytes))
-                if not self._budget.resize_body(self._held_bytes, len(body)):
+                if not self._budget.resize_body(self.caller.principal, self._held_bytes, len(body)):
                     raise BusyError("this node is receiving too many long requests")
                 self._held_bytes = len(body)
             else:
                 return body
+
+    async def _read_before_deadline(self) -> bytes:
+        silent_s = 0.0
+        while silent_s <= PROGRESS_DEADLINE_S:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PROGRESS_CHECK_S):
+                    return await self._reader.read(READ_BYTES)
+            silent_s += PROGRESS_CHECK_S
+        raise HttpPeerError(f"the next byte of the body did not arrive within {PROGRESS_DEADLINE_S:g} s")
 
     async def unless_disconnected(self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of `work`. If the client disconnects, cancel `work` and raise HttpPeerError."""
@@ -124,7 +131,7 @@ class HttpPeer:
 
     def forget(self) -> None:
         """Stop counting the body of an answered request."""
-        self._budget.resize_body(self._held_bytes, 0)
+        self._budget.resize_body(self.caller.principal, self._held_bytes, 0)
         self._held_bytes = 0
 
 

@@ -2,6 +2,11 @@
 
 from typing import Protocol
 
+from ottla.cluster.security.shared_limit import SharedLimit
+
+FAVOURED_MAX = 2
+"""A client can stay favoured by sending slowly. The second place is then left to the other principals."""
+
 
 class ReceivingConnection(Protocol):
     """A connection that receives requests."""
@@ -12,51 +17,74 @@ class ReceivingConnection(Protocol):
 
 
 class ReceiveBudget:
-    """Limits the memory of incomplete requests.
+    """Limits the memory of incomplete requests, which it counts by principal.
 
-    Above the limit only one connection may continue to read until its request is complete. If none could, all would
-    keep their incomplete requests forever. Data of the other connections stays in their sockets.
+    The connections of a principal without room are starved: their data stays in their sockets. If all were, they would
+    keep their incomplete requests forever. So up to FAVOURED_MAX connections of different principals are favoured: they
+    read until their request is complete. Principals take turns, and so do the connections of each.
     """
 
     def __init__(self, limit_bytes: int) -> None:
-        self._limit_bytes = limit_bytes
-        self._held: dict[ReceivingConnection, int] = {}
-        self._starved: dict[ReceivingConnection, None] = {}
-        self._favoured: ReceivingConnection | None = None
-        self.held_bytes = 0
+        self._limit = SharedLimit(limit_bytes)
+        self._held: dict[ReceivingConnection, tuple[str, int]] = {}
+        """The principal for which each connection is counted, and its bytes."""
+        self._starved: dict[str, dict[ReceivingConnection, None]] = {}
+        self._favoured: dict[str, ReceivingConnection] = {}
 
-    def update(self, receiver: ReceivingConnection, held_bytes: int) -> bool:
+    @property
+    def held_bytes(self) -> int:
+        """The memory of all incomplete requests."""
+        return self._limit.total
+
+    def update(self, receiver: ReceivingConnection, principal: str, held_bytes: int) -> bool:
         """Set how many bytes a connection holds; 0 when its request is complete. Returns whether it may continue to
         read.
         """
-        self.held_bytes += held_bytes - self._held.pop(receiver, 0)
+        counted_for, counted_bytes = self._held.pop(receiver, (principal, 0))
         if held_bytes:
-            self._held[receiver] = held_bytes
+            self._held[receiver] = principal, held_bytes
+        if counted_for == principal and held_bytes >= counted_bytes:
+            self._limit.add(principal, held_bytes - counted_bytes)
         else:
-            self._starved.pop(receiver, None)
-            if self._favoured is receiver:
-                self._favoured = None
-        if self.held_bytes <= self._limit_bytes:
-            self._resume_all()
+            self._limit.release(counted_for, counted_bytes)
+            self._limit.add(principal, held_bytes)
+            self._forget(receiver, counted_for)
+            self._resume_starved()
+        if not held_bytes or self._has_room(principal):
             return True
-        if held_bytes and self._favoured is None and not self._starved:
-            self._favoured = receiver
-        if not held_bytes:
-            self._favour_next()
+        if len(self._favoured) < FAVOURED_MAX:
+            self._favoured.setdefault(principal, receiver)
+        if self._favoured.get(principal) is receiver:
             return True
-        if self._favoured is receiver:
-            return True
-        self._starved[receiver] = None
+        self._starved.setdefault(principal, {})[receiver] = None
         return False
 
-    def _favour_next(self) -> None:
-        if self._favoured is None and self._starved:
-            self._favoured = next(iter(self._starved))
-            del self._starved[self._favoured]
-            self._favoured.resume_reading()
+    def _has_room(self, principal: str) -> bool:
+        # The bytes are already counted, and a request needs no more of them until its buffer is full.
+        return self._limit.has_room(principal, 0)
 
-    def _resume_all(self) -> None:
-        self._favoured = None
-        starved, self._starved = self._starved, {}
-        for receiver in starved:
-            receiver.resume_reading()
+    def _forget(self, receiver: ReceivingConnection, principal: str) -> None:
+        if self._favoured.get(principal) is receiver:
+            del self._favoured[principal]
+        if starved := self._starved.get(principal):
+            starved.pop(receiver, None)
+            if not starved:
+                del self._starved[principal]
+
+    def _resume_starved(self) -> None:
+        """Resume the principals that have room again, and give the free places to those that have waited longest."""
+        if self._favoured:
+            self._favoured = {
+                principal: receiver for principal, receiver in self._favoured.items() if not self._has_room(principal)
+            }
+        for principal in tuple(self._starved):
+            if self._has_room(principal):
+                for receiver in self._starved.pop(principal):
+                    receiver.resume_reading()
+            elif len(self._favoured) < FAVOURED_MAX and principal not in self._favoured:
+                starved = self._starved.pop(principal)
+                receiver = self._favoured[principal] = next(iter(starved))
+                del starved[receiver]
+                if starved:
+                    self._starved[principal] = starved
+                receiver.resume_reading()

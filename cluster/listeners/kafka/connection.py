@@ -22,6 +22,7 @@ from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
+from ottla.cluster.listeners.progress import PROGRESS_DEADLINE_S
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.cluster.services.failed_batches import new_connection_id
@@ -91,8 +92,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     __slots__ = (
         "_fetch_due_s", "_id", "_input", "_muted", "_opened_s", "_output", "_queued", "_read_paused", "_received_ns",
-        "_running", "_slots", "_transport", "_unsent", "active_s", "caller", "frames", "idle_poll", "is_librdkafka",
-        "listener", "software",
+        "_running", "_silent_s", "_slots", "_transport", "_unsent", "active_s", "caller", "frames", "idle_poll",
+        "is_librdkafka", "listener", "software",
     )  # fmt: skip
 
     _is_barrier: ClassVar[Callable[[Any, memoryview], bool] | None] = None
@@ -112,6 +113,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._output: Literal["idle", "dispatching", "scheduled"] = "idle"
         """Unless idle, a new response is left to the loop that dispatches requests, or to a scheduled call."""
         self._read_paused = False
+        self._silent_s: float | None = None
+        """For how long the checks have seen no progress. None if the client has sent or reading has resumed since."""
         self._unsent: Reservation | None = None
         """Set while the client reads too slowly."""
         self._muted: asyncio.TimerHandle | None = None
@@ -190,6 +193,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         """Return the buffer for the next bytes."""
+        # With TLS, a part of a record is progress too, but does not reach `buffer_updated`.
+        self._silent_s = None
         return self.frames.buffer()
 
     def buffer_updated(self, nbytes: int) -> None:
@@ -200,10 +205,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         except WireError as error:
             self.refuse(str(error))
             return
-        held_bytes = self.frames.held_bytes
-        if held_bytes or self._input != "complete":
-            may_read = self.listener.budget.update(self, held_bytes)
-            self._input = "complete" if not held_bytes else "partial" if may_read else "starved"
+        if self.frames.held_bytes or self._input != "complete":
+            self._update_budget()
         if not frames:
             self._pause_or_resume_reading()
             return
@@ -214,6 +217,30 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._queued.extend(frames)
         self._received_ns = perf_counter_ns()
         self._process_requests()
+
+    def _update_budget(self) -> None:
+        held_bytes = self.frames.held_bytes
+        may_read = self.listener.budget.update(self, self.caller.principal, held_bytes)
+        self._input = "complete" if not held_bytes else "partial" if may_read else "starved"
+
+    def _set_principal(self, principal: str) -> None:
+        """Change the principal at a login. An incomplete request then counts for the new one."""
+        self.caller = self.caller._replace(principal=principal)
+        if self._input != "complete" and not self.gone:
+            self._update_budget()
+            self._pause_or_resume_reading()
+
+    def check_progress(self, interval_s: float) -> None:
+        """Close the connection if its incomplete request has missed the deadline for progress. The listener calls this
+        every `interval_s`.
+        """
+        if self._input == "complete" or self._read_paused:
+            return
+        self._silent_s = 0.0 if self._silent_s is None else self._silent_s + interval_s
+        if self._silent_s > PROGRESS_DEADLINE_S:
+            self.refuse(f"no byte of its incomplete request has arrived for {PROGRESS_DEADLINE_S:g} s")
+            # `close` would keep the memory until the client has read all responses.
+            self.abort()
 
     def resume_reading(self) -> None:
         """Continue to read: there is memory for this connection's requests again."""
@@ -378,6 +405,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if behind:
             self._transport.pause_reading()
         else:
+            self._silent_s = None
             self._transport.resume_reading()
 
     def _dispatch_request(self, frame: memoryview) -> None:

@@ -246,7 +246,7 @@ class SaslConnection(SessionConnection):
             return INVALID_TOKEN, 0
         if step.login is None:
             return step.reply, 0
-        self.caller = self.caller._replace(principal=step.login.principal)
+        self._set_principal(step.login.principal)
         self._end_login()
         self.frames.limit_frames(self.listener.max_request_bytes)
         authenticator.report_login(self.caller, state.mechanism)

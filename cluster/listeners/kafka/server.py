@@ -16,6 +16,7 @@ from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.sasl_connection import PendingLogins, SaslConnection
 from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.listeners.progress import PROGRESS_CHECK_S
 from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.send_budget import SendBudget
@@ -27,7 +28,6 @@ from ottla.wire.frames import SCRATCH_BYTES
 
 log = get_logger("kafka")
 
-IDLE_CHECK_S = 30.0
 STALLED_S = 5.0
 """While the budget for responses is exhausted, a client that reads nothing for this long is disconnected."""
 
@@ -151,7 +151,7 @@ class KafkaServer:
 
     def left(self, connection: KafkaConnection) -> None:
         """Unregister a closed connection."""
-        self.budget.update(connection, 0)
+        self.budget.update(connection, connection.caller.principal, 0)
         if connection not in self._connections:
             return
         del self._connections[connection]
@@ -166,10 +166,12 @@ class KafkaServer:
         self._closed.set()
 
     async def _close_idle(self) -> None:
+        interval_s = min(PROGRESS_CHECK_S, self._limits.idle_ms / 2000)
         while True:
-            await asyncio.sleep(min(IDLE_CHECK_S, self._limits.idle_ms / 2000))
+            await asyncio.sleep(interval_s)
             before_s = self.now_s() - self._limits.idle_ms / 1000
             for connection in tuple(self._connections):
+                connection.check_progress(interval_s)
                 if connection.active_s < before_s and not connection.working:
                     log.debug("closing an idle connection", peer=connection.host)
                     connection.close()

@@ -5,6 +5,7 @@ import gzip
 import json
 import resource
 from contextlib import suppress
+from unittest.mock import AsyncMock, Mock
 
 import h11
 import pytest
@@ -12,6 +13,8 @@ import pytest
 from ottla.cluster.console.site import api, operations
 from ottla.cluster.console.site.visitor import ConsoleVisitor
 from ottla.cluster.listeners.http import connection, peer, server
+from ottla.cluster.listeners.http.body_budget import BodyBudget
+from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.node_config import NodeConfig
 from tests.cluster.console.served_site import ALLOWED_ORIGIN, served_site
 from tests.support.timeouts import LIMIT_S
@@ -54,9 +57,19 @@ async def test_a_body_must_be_json_short_and_prompt(monkeypatch: pytest.MonkeyPa
         for_the_loop = json.dumps({"text": "a" * operations.NODE_BODY_BYTES_MAX}).encode()
         assert b"exceeds the maximum" in (await clients.call(TEXT, JSON, "PUT", for_the_loop)).body
         assert (await clients.call(f"{TEXT}?{'a' * 2 * connection.HEAD_BYTES_MAX}")).status == 431
-        monkeypatch.setattr(peer, "BODY_S", 0.01)
+        monkeypatch.setattr(peer, "PROGRESS_DEADLINE_S", 0.01)
+        monkeypatch.setattr(peer, "PROGRESS_CHECK_S", 0.01)
         assert b"did not arrive" in (await clients.call(TEXT, JSON | {"Content-Length": "99"}, "PUT", CHANGE)).body
         assert console.routes.text == "first"
+
+
+async def test_a_body_counts_for_the_user_who_is_logged_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    anna = Caller("User:anna", "127.0.0.1", "", "HTTP")
+    monkeypatch.setattr(ConsoleVisitor, "identify_caller", AsyncMock(return_value=anna))
+    monkeypatch.setattr(BodyBudget, "resize_body", resize := Mock(return_value=True))
+    async with served_site() as (clients, _):
+        await clients.call(TEXT, JSON, "PUT", CHANGE)
+    assert {call.args[0] for call in resize.call_args_list} == {anna.principal}
 
 
 async def test_a_read_only_console_refuses_changes() -> None:

@@ -314,7 +314,8 @@ def test_bodies_share_a_memory_limit_that_exempts_small_ones(monkeypatch: pytest
 
 
 def test_a_slow_sender_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peer, "BODY_S", 0.05)
+    monkeypatch.setattr(peer, "PROGRESS_DEADLINE_S", 0.05)
+    monkeypatch.setattr(peer, "PROGRESS_CHECK_S", 0.01)
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
