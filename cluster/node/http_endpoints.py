@@ -9,6 +9,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcP
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
+from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_pages
 from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage, StartupPage
@@ -26,6 +27,7 @@ from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.node.platform import HostMember
 from ottla.cluster.services.send_budget import SendBudget
+from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.node_log import get_logger
@@ -42,8 +44,9 @@ class HttpEndpoints:
         """Bind the HTTP listeners. Raises ListenerError."""
         security = node_security.listeners
         self.counters = NodeCounters()
+        bodies = BodyBudget(read_shares(config).http_bodies_bytes)
         self.listeners = [
-            HttpListener(endpoint, security[endpoint.name], SendBudget.of(config.for_listener(endpoint.name)))
+            HttpListener(endpoint, security[endpoint.name], SendBudget.of(config.for_listener(endpoint.name)), bodies)
             for endpoint in endpoints
             if endpoint.is_http
         ]

@@ -25,7 +25,7 @@ from ottla.cluster.messaging.reading.read_service import ReadService
 from ottla.cluster.node.broker_parts import BrokerParts
 from ottla.cluster.node.transaction_services import TransactionServices
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
-from ottla.cluster.settings.cgroup_limits import memory_share
+from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.common.node_log import get_logger
 
 
@@ -66,7 +66,7 @@ class MessagingServices:
             authorizer=authorizer,
             counters=broker.environment.counters.consumers,
         )
-        self.deliveries = ConsumerRegistry(dependencies, memory_share(broker.config))
+        self.deliveries = ConsumerRegistry(dependencies, read_shares(broker.config).consumer_records_bytes)
         self.reads = ReadService(dependencies, self.deliveries)
         self.pulls = PullService(
             self.deliveries, broker.coordinators, broker.groups, broker.group_location, admin, rpc, authorizer

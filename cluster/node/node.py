@@ -52,7 +52,7 @@ from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.services.send_budget import SendBudget
-from ottla.cluster.settings.cgroup_limits import memory_share
+from ottla.cluster.settings.cgroup_limits import memory_share, read_shares
 from ottla.cluster.settings.data_directory import NodeFiles
 from ottla.cluster.settings.endpoints import (
     PEER,
@@ -107,8 +107,9 @@ class Node:
         self.broker: Broker | None = None
         """The broker behind the listeners, once the data directory is open."""
         self._access: NodeAccess | None = None
-        self._request_memory = RequestMemory(memory_share(config))
-        self._streams = StreamLimiter()
+        self._shares = read_shares(config)
+        self._request_memory = RequestMemory(self._shares.grpc_requests_bytes)
+        self._streams = StreamLimiter(self._shares.streams_bytes)
         self._signalled, self._stop_requested = asyncio.Event(), asyncio.Event()
         self.serving = asyncio.Event()
         """Set once the broker is unfenced and its listeners are open."""
@@ -138,7 +139,7 @@ class Node:
                 self.security.peers,
                 advertised=endpoints[PEER].address,
                 control_port=control_port(config),
-                memory=memory_share(config),
+                forwarded_bytes=self._shares.forwarded_bytes,
             )
             peer_network = self._platform.wrap_network(network)
             if config.lab_enable and config.console_enable:
@@ -164,12 +165,12 @@ class Node:
 
     def _bind(self, http: HttpEndpoints, new_server: ServerFactory) -> NodeListeners:
         """Bind the gRPC and Kafka listeners. Raises ListenerError."""
-        node_listeners, memory = NodeListeners([], [], http.listeners), memory_share(self._config)
+        node_listeners = NodeListeners([], [], http.listeners)
         for name, endpoint in listeners(self._config).items():
             if endpoint.is_grpc:
                 node_listeners.grpc.append(GrpcListener(endpoint, new_server, self.security.listeners[name]))
             elif endpoint.is_kafka:
-                limits = KafkaLimits.of(self._config.for_listener(name), memory)
+                limits = KafkaLimits.of(self._config.for_listener(name), self._shares)
                 node_listeners.kafka.append(
                     KafkaListener(endpoint, limits, http.counters.requests, self.security.listeners[name])
                 )

@@ -26,6 +26,7 @@ from ottla.cluster.peers.network import (
 from ottla.cluster.peers.request_stream import RequestStream
 from ottla.cluster.peers.tcp_streams import TcpStreams
 from ottla.cluster.settings.endpoints import PEER, Endpoint
+from ottla.cluster.settings.memory_shares import MAX_FORWARDED_BYTES
 from ottla.common.concurrency import run_uncancelled
 from ottla.common.node_log import get_logger
 
@@ -48,9 +49,9 @@ BLOCKED_S = 60.0
 class _NodeService:
     """Serves a node's peer calls, including those that arrive over request streams."""
 
-    def __init__(self, service: PeerService, tcp: TcpStreams, memory: int | None) -> None:
+    def __init__(self, service: PeerService, tcp: TcpStreams, forwarded_bytes: int) -> None:
         self._service = service
-        self._memory = memory
+        self._forwarded_bytes = forwarded_bytes
         self._tcp = tcp
 
     async def call(self, source: int, method: str, request: bytes) -> bytes:
@@ -63,7 +64,7 @@ class _NodeService:
         """Serve a request stream, or pass another stream to the node's service."""
         if method in REQUEST_STREAMS:
             with suppress(PeerGoneError):
-                await request_stream.serve(self._service, stream, self._memory)
+                await request_stream.serve(self._service, stream, self._forwarded_bytes)
         else:
             await self._service.stream(method, stream)
 
@@ -80,13 +81,13 @@ class NodeNetwork:
         *,
         advertised: str = "",
         control_port: int = 0,
-        memory: int | None = None,
+        forwarded_bytes: int = MAX_FORWARDED_BYTES,
     ) -> None:
         """The peer listener binds the address `listen`, and other nodes reach it at `advertised`.
 
-        TCP streams use `control_port`; 0 takes any free port. `memory` is the node's limit in bytes, if it has one.
+        TCP streams use `control_port`; 0 takes any free port. `forwarded_bytes` is the memory for a peer's requests.
         """
-        self._memory = memory
+        self._forwarded_bytes = forwarded_bytes
         self._control_endpoint = Endpoint(PEER, listen.rpartition(":")[0], control_port)
         self.grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised)
         self._tcp = TcpStreams(node_id, cluster_id, self.grpc.listener_tls, advertised)
@@ -98,7 +99,7 @@ class NodeNetwork:
 
     async def serve(self, service: PeerService) -> None:
         """Listen for TCP streams and for gRPC."""
-        served = _NodeService(service, self._tcp, self._memory)
+        served = _NodeService(service, self._tcp, self._forwarded_bytes)
         try:
             await self._tcp.serve(self._control_endpoint, served)
             await self.grpc.serve(served)

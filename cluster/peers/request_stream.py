@@ -19,7 +19,6 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
 )
-from ottla.cluster.settings.cgroup_limits import listener_share
 from ottla.common.concurrency import run_until_first_ends, wait_for_futures
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
@@ -30,9 +29,7 @@ FRAME_BYTES = 1 << 20
 """Size of the requests in one frame, unless a single request is longer."""
 REQUEST_BYTES_MAX = FRAME_BYTES_MAX - FRAME_BYTES
 MAX_IN_FLIGHT = 10_000
-MAX_IN_FLIGHT_BYTES = 64 << 20
-"""Limits for the number and size of one stream's unanswered requests. Above them no more are read. A node with little
-memory has a lower limit for the size."""
+"""With this many unanswered requests of one stream, no more are read."""
 
 
 class StreamRequest(NamedTuple):
@@ -173,14 +170,13 @@ class RequestStream:
             await wait_for_futures((self._task,))
 
 
-async def serve(service: PeerService, stream: PeerStream, memory: int | None) -> None:
+async def serve(service: PeerService, stream: PeerStream, share_bytes: int) -> None:
     """Answer a peer's requests concurrently until its stream ends. Raises PeerGoneError.
 
-    `memory` is the node's limit in bytes, if it has one. Requests beyond their share of it stay with the peer, which
-    drops them when they time out.
+    Requests that do not fit into `share_bytes` of memory stay with the peer, which drops them when they time out.
     """
     # A request is in memory twice: as it was sent, and decoded.
-    max_bytes = listener_share(2 * MAX_IN_FLIGHT_BYTES, memory) // 2
+    max_bytes = share_bytes // 2
     outbox = _Outbox()
     answering: dict[asyncio.Task[None], int] = {}
     held_bytes = 0

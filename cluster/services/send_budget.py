@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Hashable
 from typing import NamedTuple, Self
 
-from ottla.cluster.settings.cgroup_limits import listener_share, memory_share
+from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.errors import ErrorCode, OttlaError
 
@@ -60,7 +60,7 @@ class SendBudget:
     @classmethod
     def of(cls, config: NodeConfig) -> Self:
         """Return a budget of `queued.max.response.bytes`, reduced to fit into the node's memory."""
-        return cls(listener_share(config.queued_max_response_bytes, memory_share(config)))
+        return cls(min(config.queued_max_response_bytes, read_shares(config).responses_bytes))
 
     def reserve(self, principal: str, connection: Hashable) -> "Reservation":
         """Return an empty reservation for one response."""

@@ -7,6 +7,8 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from ottla.cluster.settings.endpoints import parse_endpoints
+from ottla.cluster.settings.memory_shares import MemoryShares, divide_memory
 from ottla.cluster.settings.node_config import NodeConfig
 
 ROOT = Path("/sys/fs/cgroup")
@@ -35,17 +37,10 @@ def memory_share(config: NodeConfig) -> int | None:
     return limit and limit // config.nodes_on_host
 
 
-def usable_memory(config: NodeConfig) -> int:
-    """Return a node's part of the memory limit, or without a limit its part of the machine's memory."""
-    return memory_share(config) or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // config.nodes_on_host
-
-
-def listener_share(limit_bytes: int, memory: int | None) -> int:
-    """Return a listener's limit for requests or for responses, reduced to a sixteenth of the node's `memory`.
-
-    The node itself (100 MB), other listeners, and records on their way to followers and to disk need memory, too.
-    """
-    return min(limit_bytes, max(2 << 20, memory // 16)) if memory else limit_bytes
+def read_shares(config: NodeConfig) -> MemoryShares:
+    """Return how a node divides its memory. Raises ConfigurationError."""
+    machine_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // config.nodes_on_host
+    return divide_memory(memory_share(config), machine_bytes, parse_endpoints("listeners", config.listeners).values())
 
 
 def core_limit(own: Path = OWN, root: Path = ROOT) -> float:

@@ -309,8 +309,8 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         Meta(
             ge=1 << 20,
             description="Maximum memory for requests of Kafka clients while they are being received, over all "
-            "connections of a listener. Data beyond it stays in the sockets. Capped at a sixteenth of a container's "
-            "memory limit.",
+            "connections of a listener. Data beyond it stays in the sockets. All Kafka listeners together get at "
+            "most a sixteenth of a container's memory limit.",
         ),
     ] = 256 << 20
     queued_max_response_bytes: Annotated[
@@ -318,8 +318,8 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         Meta(
             ge=1 << 20,
             description="Maximum memory for responses with records that clients have not read yet, on each "
-            "listener. Beyond it, each connection gets one small response at a time. Capped at a sixteenth of a "
-            "container's memory limit.",
+            "listener. Beyond it, each connection gets one small response at a time. All listeners together get at "
+            "most a sixteenth of a container's memory limit.",
         ),
     ] = 256 << 20
     queued_max_grpc_calls: Annotated[
@@ -328,7 +328,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
             ge=10,
             le=1_000_000,
             description="How many unary calls may be unanswered in each queue of a gRPC listener. Further ones get "
-            "UNAVAILABLE. A node allows fewer if their windows (grpc.min.window.bytes) exceed a quarter of its memory.",
+            "UNAVAILABLE. A node allows fewer if their windows (grpc.min.window.bytes) exceed their share of memory.",
         ),
     ] = 40_000
     grpc_min_window_bytes: Annotated[

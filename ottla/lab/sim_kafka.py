@@ -10,6 +10,7 @@ from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaServer
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.node import kafka_services
 from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.memory_shares import divide_memory
 
 KAFKA, KAFKA_PORT = "KAFKA", 9092
 
@@ -53,7 +54,7 @@ class SimKafkaListener(KafkaServer):
     """Serves the connections that `SimChannels` opens."""
 
     def __init__(self, broker: Broker, advertised: dict[str, Endpoint]) -> None:
-        super().__init__(advertised[KAFKA], KafkaLimits.of(broker.config, None))
+        super().__init__(advertised[KAFKA], KafkaLimits.of(broker.config, divide_memory(None, 0, ())))
         self._broker = broker
         self._services = kafka_services(broker, broker.environment, advertised, RequestDurations())
 

@@ -12,9 +12,10 @@ import pytest
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.listeners.grpc.limits.admission import QueueLimits
 from ottla.cluster.listeners.grpc.server import OPTIONS, ServerFactory, aio_server, burst_server
+from ottla.cluster.settings.memory_shares import divide_memory
 from tests.support.timeouts import LIMIT_S
 
-LIMITS = QueueLimits.of(1000, 512 << 20)
+LIMITS = QueueLimits.of(1000, divide_memory(None, 512 << 20, ()).grpc_queue)
 SERVERS = {"burst": partial(burst_server, LIMITS, GrpcQueueCounters()), "aio": partial(aio_server, 1000)}
 BOTH_SERVERS = pytest.mark.parametrize("new_server", SERVERS.values(), ids=SERVERS.keys())
 OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]

@@ -22,7 +22,7 @@ from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.grpc_proxy import UNRESPONSIVE_CLIENT_MS, GrpcProxy
 from ottla.cluster.peers.ports import bind_grpc
-from ottla.cluster.settings.cgroup_limits import usable_memory
+from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 
@@ -100,7 +100,8 @@ def _pending_options(soft_limit: int, hard_limit: int) -> Options:
 async def choose_server(config: NodeConfig, counters: GrpcQueueCounters) -> ServerFactory:
     """Return what creates the servers of a node's gRPC listeners."""
     if config.grpc_burst_server_enable and await can_serve_bursts():
-        limits = QueueLimits.of(config.queued_max_grpc_calls, usable_memory(config), config.grpc_min_window_bytes)
+        shares = read_shares(config).grpc_queue
+        limits = QueueLimits.of(config.queued_max_grpc_calls, shares, config.grpc_min_window_bytes)
         return partial(burst_server, limits, counters)
     return partial(aio_server, config.queued_max_grpc_calls)
 

@@ -1,8 +1,8 @@
 """Limits the memory for the bodies of all HTTP requests together."""
 
 from ottla.cluster.security.shared_limit import SharedLimit
+from ottla.cluster.settings.memory_shares import MAX_HTTP_BODIES_BYTES
 
-LIMIT_BYTES = 64 << 20
 FREE_BYTES = 16 << 10
 """This part of each body is not counted, so that long bodies do not block many short ones."""
 
@@ -10,7 +10,7 @@ FREE_BYTES = 16 << 10
 class BodyBudget:
     """Counts the received bytes of each principal, not the announced ones."""
 
-    def __init__(self, limit_bytes: int = LIMIT_BYTES) -> None:
+    def __init__(self, limit_bytes: int = MAX_HTTP_BODIES_BYTES) -> None:
         self._limit = SharedLimit(limit_bytes)
 
     def resize_body(self, principal: str, before_bytes: int, now_bytes: int) -> bool:

@@ -29,14 +29,18 @@ class HttpListener:
     """One HTTP listener. The constructor binds its port; connections are refused until `run`."""
 
     def __init__(
-        self, endpoint: Endpoint, security: ListenerSecurity | None = None, unsent: SendBudget | None = None
+        self,
+        endpoint: Endpoint,
+        security: ListenerSecurity | None = None,
+        unsent: SendBudget | None = None,
+        bodies: BodyBudget | None = None,
     ) -> None:
         """Bind the port. Raises ListenerError."""
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
         self._listening = ListeningPort(endpoint, self.security)
         self.port = self._listening.number
-        self._budget = BodyBudget()
+        self._budget = bodies or BodyBudget()
         self._unsent = unsent or SendBudget()
         self._connections: dict[HttpConnection, asyncio.WriteTransport] = {}
         self.opened = asyncio.Event()

@@ -20,8 +20,8 @@ from ottla.cluster.listeners.progress import PROGRESS_CHECK_S
 from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.send_budget import SendBudget
-from ottla.cluster.settings.cgroup_limits import listener_share
 from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.memory_shares import MemoryShares
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.node_log import get_logger
 from ottla.wire.frames import SCRATCH_BYTES
@@ -44,16 +44,12 @@ class KafkaLimits(NamedTuple):
     fetch_byte_rate: int = 120_000_000
 
     @classmethod
-    def of(cls, config: NodeConfig, memory: int | None) -> "KafkaLimits":
-        """Return the configured limits, reduced to fit into `memory`: the bytes that the process may use, or None for
-        no limit.
-        """
+    def of(cls, config: NodeConfig, shares: MemoryShares) -> "KafkaLimits":
+        """Return the configured limits, reduced to fit into the node's memory."""
         return cls(
-            max_request_bytes=min(
-                config.socket_request_max_bytes, 2 * listener_share(config.socket_request_max_bytes, memory)
-            ),
-            max_queued_bytes=listener_share(config.queued_max_request_bytes, memory),
-            max_unsent_bytes=listener_share(config.queued_max_response_bytes, memory),
+            max_request_bytes=min(config.socket_request_max_bytes, shares.largest_kafka_request_bytes),
+            max_queued_bytes=min(config.queued_max_request_bytes, shares.kafka_requests_bytes),
+            max_unsent_bytes=min(config.queued_max_response_bytes, shares.responses_bytes),
             max_connections=config.max_connections,
             max_connections_per_ip=config.max_connections_per_ip,
             idle_ms=config.connections_max_idle_ms,

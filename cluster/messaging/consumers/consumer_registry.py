@@ -16,8 +16,6 @@ from ottla.errors import ErrorCode, OttlaError
 log = get_logger("consumers")
 
 GRACE_S = 1.0
-DEFAULT_BYTES = 128 << 20
-"""The budget for the records of all consumers, if the process has no memory limit."""
 
 
 class NotServingError(OttlaError):
@@ -30,11 +28,9 @@ class NotServingError(OttlaError):
 class ConsumerRegistry:
     """Runs consumers until they have left their groups. Their clients need not wait for that."""
 
-    def __init__(self, dependencies: ConsumerDependencies, memory: int | None) -> None:
-        """`memory` is the process's memory limit in bytes, or None if it has none."""
+    def __init__(self, dependencies: ConsumerDependencies, records_bytes: int) -> None:
         self._dependencies = dependencies
-        # An eighth leaves room for the records of two other nodes whose consumers move here.
-        self.record_memory = RecordMemory(DEFAULT_BYTES if memory is None else memory // 8)
+        self.record_memory = RecordMemory(records_bytes)
         """The memory for the records of all consumers."""
         self._consumers: dict[str, HostedConsumer] = {}
         self._tasks: asyncio.TaskGroup | None = None

@@ -16,6 +16,7 @@ from ottla.cluster.listeners.grpc.limits.call_queue import (
     CallQueue,
     RefusalReason,
 )
+from ottla.cluster.settings.memory_shares import divide_memory
 
 Call = tuple[str, int]
 """The connection, as CLIENT or CLIENT@HOST, and a number."""
@@ -203,12 +204,13 @@ def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple
 
 @given(st.integers(10, 1_000_000), st.integers(64 << 20, 1 << 40))
 def test_the_requests_of_a_full_queue_take_at_most_a_quarter_of_the_memory(max_calls: int, memory: int) -> None:
-    limits = QueueLimits.of(max_calls, memory)
+    limits = QueueLimits.of(max_calls, divide_memory(None, memory, ()).grpc_queue)
     assert min(max_calls, memory >> 18, 40_000) <= limits.max_calls <= min(max_calls, limits.max_pending_calls)
     assert limits.max_pending_calls * limits.window_bytes <= memory // 4
 
 
 def test_a_larger_window_shortens_the_queue() -> None:
-    usual, distant = QueueLimits.of(40_000, 2 << 30), QueueLimits.of(40_000, 2 << 30, 1 << 20)
-    assert (usual.window_bytes, usual.max_calls, usual.max_pending_calls) == (64 << 10, 8192, 8192)
-    assert (distant.window_bytes, distant.max_calls, distant.max_pending_calls) == (1 << 20, 512, 512)
+    shares = divide_memory(2 << 30, 0, ()).grpc_queue
+    usual, distant = QueueLimits.of(40_000, shares), QueueLimits.of(40_000, shares, 1 << 20)
+    assert (usual.window_bytes, usual.max_calls, usual.max_pending_calls) == (64 << 10, 2048, 4096)
+    assert (distant.window_bytes, distant.max_calls, distant.max_pending_calls) == (1 << 20, 128, 256)

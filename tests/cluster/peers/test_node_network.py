@@ -29,6 +29,7 @@ from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
 from ottla.cluster.peers.rpc import RELAY, RpcMethod
 from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
 from ottla.cluster.services.producer_transaction import VERIFY
+from ottla.cluster.settings.memory_shares import divide_memory
 from ottla.kraft.metadata.records import RECORDS_CLASS_LEVEL
 from ottla.local.ports import free_base_port
 from tests.support.timeouts import LIMIT_S
@@ -72,7 +73,7 @@ async def echoed(network: NodeNetwork, peer: Peer, method: str) -> bytes:
 async def two_nodes(service: Echo, memory: int | None = None) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
     """Yield the network of node 1, and the peer, node 2, that offers the service."""
     peer = Peer(2, f"{HOST}:{free_base_port(1, random.Random())}")
-    there = NodeNetwork(2, peer.address, lambda: "c", memory=memory)
+    there = NodeNetwork(2, peer.address, lambda: "c", forwarded_bytes=divide_memory(memory, 0, ()).forwarded_bytes)
     here = NodeNetwork(1, f"{HOST}:0", lambda: "c", advertised="node1:9190")
     await there.serve(service)
     try:
@@ -172,7 +173,7 @@ async def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on()
         waiting.cancel()
 
 
-@pytest.mark.parametrize(("memory", "admitted"), [(256 << 20, 8), (None, 64)])
+@pytest.mark.parametrize(("memory", "admitted"), [(256 << 20, 2), (None, 64)])
 async def test_a_peers_unanswered_requests_take_at_most_a_share_of_the_memory(
     memory: int | None, admitted: int
 ) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ottla.cluster.listeners.kafka.server import KafkaLimits
-from ottla.cluster.settings.cgroup_limits import core_limit, memory_limit, memory_share
+from ottla.cluster.settings.cgroup_limits import core_limit, memory_limit, memory_share, read_shares
 from ottla.cluster.settings.node_config import NodeConfig
 
 MB = 1 << 20
@@ -45,13 +45,17 @@ def test_without_control_groups_there_is_no_limit(tmp_path: Path) -> None:
     assert memory_limit(tmp_path / "none", tmp_path) is None
 
 
-def test_budgets_follow_the_limit_and_never_rise() -> None:
-    config = NodeConfig(queued_max_request_bytes=8 * MB)
-    assert KafkaLimits.of(config, None).max_unsent_bytes == 256 * MB
-    small = KafkaLimits.of(config, 256 * MB)
-    assert (small.max_queued_bytes, small.max_unsent_bytes) == (8 * MB, 16 * MB)
+def test_budgets_follow_the_limit_and_never_rise(monkeypatch: pytest.MonkeyPatch) -> None:
+    def limits_with(memory: int | None) -> KafkaLimits:
+        monkeypatch.setattr("ottla.cluster.settings.cgroup_limits.memory_limit", lambda: memory)
+        config = NodeConfig(listeners="KAFKA://:9092,PEER://:9190", queued_max_request_bytes=8 * MB)
+        return KafkaLimits.of(config, read_shares(config))
+
+    assert limits_with(None).max_unsent_bytes == 256 * MB
+    small = limits_with(256 * MB)
+    assert (small.max_queued_bytes, small.max_unsent_bytes) == (8 * MB, 8 * MB)
     assert small.max_request_bytes == 32 * MB
-    assert KafkaLimits.of(config, 64 << 30) == KafkaLimits.of(config, None)
+    assert limits_with(64 << 30) == limits_with(None)
 
 
 def test_the_nodes_of_a_host_share_its_memory(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.messaging.consumers import consumer_registry
+from ottla.cluster.settings import memory_shares
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.faults import CutLinks, both_ways
 from ottla.lab.loop import simulate
@@ -71,7 +72,7 @@ async def scenario(seed: int) -> Journal:
 def test_messages_survive_random_faults(first: int, monkeypatch: pytest.MonkeyPatch) -> None:
     if first // CHUNK % 2 == 0:
         # A few records use up this budget.
-        monkeypatch.setattr(consumer_registry, "DEFAULT_BYTES", 8000)
+        monkeypatch.setattr(memory_shares, "DEFAULT_CONSUMER_BYTES", 8000)
     # A seed with few records may have no confirmed acknowledgment, so only the sum is checked.
     assert sum(len(simulate(scenario(seed)).kept) for seed in range(first, first + CHUNK))
 

@@ -17,6 +17,7 @@ from ottla.cluster.listeners.grpc.caller import Context, client_of
 from ottla.cluster.listeners.grpc.errors import status_of
 from ottla.cluster.listeners.grpc.limits.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
 from ottla.cluster.listeners.grpc.table import Queue, queue_of
+from ottla.cluster.settings.memory_shares import QueueShares
 from ottla.errors import PUSHBACK_KEY, ErrorCode, OttlaError
 
 SERVICE_FRACTION, SERVICE_MAX_S = 0.75, 5.0
@@ -24,10 +25,7 @@ SERVICE_FRACTION, SERVICE_MAX_S = 0.75, 5.0
 MAX_TIMER_S = 60.0
 """A call that may wait for longer gets no timer, because the timer would outlive it by that long."""
 REFUSALS_PER_TICK = 500
-UNREAD_DIVISOR, READ_DIVISOR = 4, 16
-"""Waiting calls may take a quarter of the node's memory. Admitted ones may take a sixteenth, and so may slow ones."""
 MIN_WINDOW_BYTES, MAX_WINDOW_BYTES = 64 << 10, 4 << 20
-MIN_BUDGET_BYTES, MAX_BUDGET_BYTES = 4 << 20, 32 << 20
 USUAL_CALLS = 40_000
 """The window grows only on nodes that have memory for more unread calls than these."""
 
@@ -76,14 +74,16 @@ class QueueLimits(NamedTuple):
     """For the admitted calls. Their copies take a few times as much."""
 
     @classmethod
-    def of(cls, max_calls: int, memory: int, min_window_bytes: int = MIN_WINDOW_BYTES) -> "QueueLimits":
-        """Return the limits for `queued.max.grpc.calls` and `grpc.min.window.bytes`, on a node with `memory` bytes."""
-        unread_bytes = memory // UNREAD_DIVISOR
-        window_bytes = min(max(unread_bytes // USUAL_CALLS, min_window_bytes), MAX_WINDOW_BYTES)
-        windows = unread_bytes // window_bytes
-        share_bytes = max(memory // READ_DIVISOR, MIN_BUDGET_BYTES)
-        slow_requests, budget_bytes = share_bytes // MAX_RESERVED_BYTES, min(share_bytes, MAX_BUDGET_BYTES)
-        return cls(min(max_calls, windows), window_bytes, windows, slow_requests, budget_bytes)
+    def of(cls, max_calls: int, shares: QueueShares, min_window_bytes: int = MIN_WINDOW_BYTES) -> "QueueLimits":
+        """Return the limits for `queued.max.grpc.calls` and `grpc.min.window.bytes` that fit into a queue's memory."""
+        window_bytes = min(max(shares.unread_bytes // USUAL_CALLS, min_window_bytes), MAX_WINDOW_BYTES)
+        return cls(
+            max_calls=min(max_calls, max(1, shares.unread_bytes // window_bytes)),
+            window_bytes=window_bytes,
+            max_pending_calls=max(1, shares.pending_bytes // window_bytes),
+            max_slow_requests=shares.slow_bytes // MAX_RESERVED_BYTES,
+            budget_bytes=shares.admitted_bytes,
+        )
 
 
 class Admission:

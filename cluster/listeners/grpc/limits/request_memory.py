@@ -6,12 +6,9 @@ A large request takes several times its size in memory: as a message, as a batch
 import asyncio
 
 from ottla.cluster.security.shared_limit import SharedLimit
+from ottla.cluster.settings.memory_shares import MAX_GRPC_REQUESTS_BYTES
 from ottla.errors import ErrorCode, OttlaError
 
-LIMIT_BYTES = 256 << 20
-MEMORY_DIVISOR = 16
-"""Requests may use one sixteenth of a container's memory, or MIN_LIMIT_BYTES if that is more."""
-MIN_LIMIT_BYTES = 32 << 20
 FREE_BYTES = 64 << 10
 """Smaller requests are always served: a few large ones must not block many small ones."""
 STREAM_BYTES = 32 << 20
@@ -28,12 +25,8 @@ class RequestMemoryError(OttlaError):
 class RequestMemory:
     """Counts the size of running requests by principal."""
 
-    def __init__(self, memory: int | None = None) -> None:
-        """`memory` is the number of bytes that the process may use, or None for no limit."""
-        self.limit_bytes = LIMIT_BYTES
-        if memory is not None:
-            self.limit_bytes = min(LIMIT_BYTES, max(MIN_LIMIT_BYTES, memory // MEMORY_DIVISOR))
-        self._limit = SharedLimit(self.limit_bytes)
+    def __init__(self, limit_bytes: int = MAX_GRPC_REQUESTS_BYTES) -> None:
+        self._limit = SharedLimit(limit_bytes)
         self._waiting: dict[str, asyncio.Event] = {}
         """For each principal with streams that wait for room."""
 

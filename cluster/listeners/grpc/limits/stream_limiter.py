@@ -3,11 +3,11 @@
 from typing import Self
 
 from ottla.cluster.security.shared_limit import SharedLimit
+from ottla.cluster.settings.memory_shares import MAX_STREAMS_BYTES
 from ottla.errors import ErrorCode, OttlaError
 
 STREAM_BYTES = 32 << 10
 """What an open stream counts as. An idle one takes 26 to 28 KB."""
-DEFAULT_LIMIT_BYTES = 60_000 * STREAM_BYTES
 
 
 class TooManyStreamsError(OttlaError):
@@ -21,7 +21,7 @@ class TooManyStreamsError(OttlaError):
 class StreamLimiter:
     """Counts the memory of open streams by principal."""
 
-    def __init__(self, limit_bytes: int = DEFAULT_LIMIT_BYTES) -> None:
+    def __init__(self, limit_bytes: int = MAX_STREAMS_BYTES) -> None:
         self._limit = SharedLimit(limit_bytes)
 
     def open_slot(self, principal: str) -> "StreamSlot":

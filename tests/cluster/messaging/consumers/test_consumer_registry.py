@@ -20,7 +20,7 @@ async def test_work_that_a_stopping_node_has_not_begun_is_closed() -> None:
         raise asyncio.CancelledError
 
     dependencies.service_epoch.run_epochs = run_epochs
-    registry = ConsumerRegistry(dependencies, None)
+    registry = ConsumerRegistry(dependencies, 1 << 20)
     await asyncio.gather(registry.run_consumers(), return_exceptions=True)
     assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED
 
@@ -28,7 +28,7 @@ async def test_work_that_a_stopping_node_has_not_begun_is_closed() -> None:
 @pytest.mark.virtual_time
 async def test_each_loss_of_the_lease_gets_the_whole_grace_period() -> None:
     dependencies, consumer = Mock(), Mock()
-    registry = ConsumerRegistry(dependencies, None)
+    registry = ConsumerRegistry(dependencies, 1 << 20)
     registry._consumers["member"] = consumer
     for serves in (False, True, False):
         dependencies.lease.in_service = serves

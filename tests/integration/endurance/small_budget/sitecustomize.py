@@ -1,5 +1,5 @@
 """Gives a node a budget for consumers that the endurance test fills at once, so that any further growth is a leak."""
 
-from ottla.cluster.messaging.consumers import consumer_registry
+from ottla.cluster.settings import memory_shares
 
-consumer_registry.DEFAULT_BYTES = 4 << 20
+memory_shares.DEFAULT_CONSUMER_BYTES = 4 << 20
