@@ -9,7 +9,7 @@ at any step when its client leaves or its deadline passes.
 """
 
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from typing import Any, Protocol
 
 from google.protobuf.message import Message
@@ -20,10 +20,10 @@ from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.guards import CallHandler
 from ottla.cluster.listeners.grpc.limits.bounds import check_entries, check_nested_limits
 from ottla.cluster.listeners.grpc.limits.decoding import decode_request
-from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter, StreamSlot
 from ottla.cluster.listeners.grpc.limits.throttling import DELAY_MAX_S, CallThrottle
 from ottla.cluster.listeners.grpc.logins import Logins
-from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard
+from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard, Queue
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import RequestAccess
@@ -68,12 +68,24 @@ class Dispatcher:
             request = await decode_request(method.request_type, data, method.max_bytes)
             del data
 
-            # 4. Limits, 5. quota, 6. authorization, 7. handler and 8. metrics follow below.
+            # 4. Limits, 5. quota, 6. authorization, 7. handler and 8. metrics follow below. The queue counts neither a
+            # long poll nor a response that its client does not read, so these count like streams.
+            self.streams.check_unread_responses(caller.principal)
             call = Call(caller, context)
-            return await self.answer_request(method, caller, request, lambda allowed: handler(allowed, call))
+            with self._open_slot(caller) if method.queue is Queue.LONG_POLL else nullcontext():
+                response = await self.answer_request(method, caller, request, lambda allowed: handler(allowed, call))
+            self.streams.count_response(caller.principal, response.ByteSize())
         except OttlaError as error:
             # 9. Translation of errors, to a gRPC status with details.
             await abort(context, error)
+        return response
+
+    def _open_slot(self, caller: Caller) -> StreamSlot:
+        try:
+            return self.streams.open_slot(caller.principal)
+        except OttlaError as error:
+            self._metrics.count_error(error)
+            raise
 
     async def answer_request(self, method: Method, caller: Caller, request: Message, handler: CallHandler) -> Message:
         """Return the response to a decoded request, for gRPC and for HTTP. Raises OttlaError."""
@@ -115,7 +127,7 @@ class Dispatcher:
 
             async with AsyncExitStack() as held:
                 # 2. Memory, and the session, which ends the stream when the credentials expire or are revoked.
-                slot = held.enter_context(self.streams.open_slot(caller.principal))
+                slot = held.enter_context(self._open_slot(caller))
                 await held.enter_async_context(logins.session(caller, login))
 
                 # 3. Quota and 4. decoding, for each message: the stream does these when the handler reads or writes.

@@ -12,10 +12,11 @@ import pytest
 from ottla.cluster.listeners.grpc.calls import FIRST_MESSAGE_S, Stream
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.limits.stream_limiter import STREAM_BYTES, StreamLimiter
+from ottla.cluster.listeners.grpc.limits.stream_limiter import STREAM_BYTES, UNREAD_BYTES_MIN, StreamLimiter
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.security.caller import Caller
+from ottla.v1 import admin_pb2
 from tests.support.callers import ANYBODY
 from tests.support.dispatchers import NO_QUOTAS, open_dispatcher
 
@@ -54,6 +55,20 @@ class Client:
             await dispatcher.serve_stream(client, METHODS[method], handler, client)
             self.status = grpc.StatusCode.OK
 
+    async def call_once(self, dispatcher: Dispatcher, method: str, *, wait_s: float = 0, unread_s: float = 0) -> None:
+        """Make a unary call whose handler waits, and whose response of 1 MiB then stays unread for a while."""
+
+        async def handler(_request: object, _call: object) -> admin_pb2.ConfigResource:
+            await asyncio.sleep(wait_s)
+            return admin_pb2.ConfigResource(name="x" * (1 << 20))
+
+        client: Any = self
+        self.messages.put_nowait(b"")
+        with suppress(grpc.aio.AbortError):
+            await dispatcher.serve_unary(client, METHODS[method], handler, client)
+            self.status = grpc.StatusCode.OK
+            await asyncio.sleep(unread_s)
+
 
 @pytest.mark.parametrize("method", ["Consume", "StreamFetch", "Read", "ReadStrayLog"])
 async def test_a_consumer_that_sends_no_first_message_is_ended(method: str) -> None:
@@ -88,3 +103,26 @@ async def test_a_principal_that_takes_all_streams_does_not_lock_out_another() ->
     assert [client.status for client in greedy] == [grpc.StatusCode.OK] * 16 + [grpc.StatusCode.UNAVAILABLE] * 2
     await later.call(dispatcher, "Consume")
     assert modest.status is later.status is grpc.StatusCode.OK
+
+
+async def test_waiting_fetches_count_like_streams_and_other_unary_calls_continue() -> None:
+    dispatcher = Dispatcher(AllowAll(), NO_QUOTAS, RequestMemory(), StreamLimiter(2 * STREAM_BYTES))
+    methods = ["Fetch", "Fetch", "Fetch", "DescribeCluster"]
+    clients = [Client() for _ in methods]
+    async with asyncio.TaskGroup() as tasks:
+        for client, method in zip(clients, methods, strict=True):
+            tasks.create_task(client.call_once(dispatcher, method, wait_s=10))
+    assert [client.status is grpc.StatusCode.OK for client in clients] == [True, True, False, True]
+
+
+@pytest.mark.parametrize(("unread_s", "served"), [(100, 4), (0, 10)])
+async def test_only_a_principal_that_reads_no_responses_is_refused(unread_s: float, served: int) -> None:
+    dispatcher = Dispatcher(AllowAll(), NO_QUOTAS, RequestMemory(), StreamLimiter(2 * UNREAD_BYTES_MIN))
+    clients, other, later = [Client("User:eve") for _ in range(10)], Client(), Client("User:eve")
+    async with asyncio.TaskGroup() as tasks:
+        for client in (*clients, other):
+            tasks.create_task(client.call_once(dispatcher, "DescribeCluster", unread_s=unread_s))
+            await asyncio.sleep(1)
+    assert sum(client.status is grpc.StatusCode.OK for client in clients) == served
+    await later.call_once(dispatcher, "DescribeCluster")
+    assert other.status is later.status is grpc.StatusCode.OK

@@ -44,7 +44,7 @@ def most_bytes(limit: int) -> dict[str, float]:
         "open gRPC streams": shares.streams_bytes * with_reserve,
         "bodies of HTTP requests": shares.http_bodies_bytes * with_reserve,
         "requests of Kafka clients": kafka_listeners * shares.kafka_requests_bytes * with_reserve,
-        "responses that clients have not read": len(ENDPOINTS) * shares.responses_bytes,
+        "responses with records that clients have not read": len(ENDPOINTS) * shares.responses_bytes,
         "records that other nodes forward": (NODES - 1) * shares.forwarded_bytes,
         "records of gRPC and HTTP consumers": shares.consumer_records_bytes,
         "an idle node": IDLE_BYTES,

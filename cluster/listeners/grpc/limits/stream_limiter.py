@@ -1,5 +1,12 @@
-"""Limits the memory of a node's open gRPC streams, of all methods and listeners together."""
+"""Limits the memory of a node's open gRPC streams, of all methods and listeners together.
 
+A unary call counts like a stream when it has left its queue and stays open: while it waits for records, and until its
+client has read the response.
+"""
+
+import asyncio
+from collections import Counter
+from functools import partial
 from typing import Self
 
 from ottla.cluster.security.shared_limit import SharedLimit
@@ -8,10 +15,12 @@ from ottla.errors import ErrorCode, OttlaError
 
 STREAM_BYTES = 32 << 10
 """What an open stream counts as. An idle one takes 26 to 28 KB."""
+UNREAD_BYTES_MIN = 4 << 20
+"""A principal with fewer unread responses can make unary calls even while the limit is full."""
 
 
 class TooManyStreamsError(OttlaError):
-    """The node has no room for another stream or subscription."""
+    """The node has no room for another stream, subscription or unread response."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
     retriable = True
@@ -23,10 +32,34 @@ class StreamLimiter:
 
     def __init__(self, limit_bytes: int = MAX_STREAMS_BYTES) -> None:
         self._limit = SharedLimit(limit_bytes)
+        self._unread_bytes = Counter[str]()
 
     def open_slot(self, principal: str) -> "StreamSlot":
         """Count one stream until the returned context manager ends. Raises TooManyStreamsError."""
         return StreamSlot(self._limit, principal)
+
+    def count_response(self, principal: str, response_bytes: int) -> None:
+        """Count a unary call until the current task ends. gRPC sends the response in the handler's task."""
+        # Python and gRPC's core each have a copy of the response.
+        size, task = STREAM_BYTES + 2 * response_bytes, asyncio.current_task()
+        assert task is not None
+        self._limit.add(principal, size)
+        self._unread_bytes[principal] += size
+        task.add_done_callback(partial(self._release_response, principal, size))
+
+    def _release_response(self, principal: str, size: int, _task: object) -> None:
+        self._limit.release(principal, size)
+        self._unread_bytes[principal] -= size
+        if not self._unread_bytes[principal]:
+            del self._unread_bytes[principal]
+
+    def check_unread_responses(self, principal: str) -> None:
+        """Raise TooManyStreamsError if a principal must read its responses before it gets another one."""
+        if self._unread_bytes[principal] > UNREAD_BYTES_MIN and not self._limit.has_room(principal, STREAM_BYTES):
+            raise TooManyStreamsError(
+                f"unread responses for {principal} take {self._unread_bytes[principal]} bytes, and this node has no "
+                "room for more: read them or cancel their calls, and then try again"
+            )
 
 
 class StreamSlot:
@@ -57,6 +90,7 @@ class StreamSlot:
         else:
             raise TooManyStreamsError(
                 f"this node has room for {self._limit.limit // STREAM_BYTES} streams, or fewer with many "
-                f"subscriptions, and none is left for {self._principal}: use fewer streams, or another node"
+                f"subscriptions, and none is left for {self._principal}: use fewer, try another node, "
+                "or give this one more memory"
             )
         self._size += growth

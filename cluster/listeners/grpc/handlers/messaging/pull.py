@@ -13,6 +13,7 @@ from ottla.cluster.messaging.consumers.pull_service import Acknowledge, Negative
 from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
@@ -25,7 +26,7 @@ DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX = 4_000_000, 18 << 20
 frame between nodes.
 """
 WAITING_MAX = 1000
-"""Number of pulls that one listener serves at a time; most of them wait for records."""
+"""Number of pulls that one listener serves at a time, without the reserve; most of them wait for records."""
 ACKNOWLEDGE_TIMEOUT_S = 15.0
 DEADLINE_FRACTION = 0.9
 
@@ -41,7 +42,7 @@ class GrpcPull:
         self._authorizer = authorizer
         self._traffic = traffic
         self._round_limiter = RoundLimiter()
-        self._waiting = 0
+        self._waiting = SharedLimit(WAITING_MAX)
 
     async def pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
         """Lease records to the client. Raises TooManyPullsError, NotServingError and PeerGoneError if the client may
@@ -49,15 +50,15 @@ class GrpcPull:
         """
         # A hundred thousand pulls may arrive at once, and other requests must run in between.
         await self._round_limiter.acquire()
-        if self._waiting >= WAITING_MAX:
+        if not self._waiting.has_room(caller.principal):
             raise TooManyPullsError(
-                f"{self._waiting} pulls are already waiting on this node: retry later, or open a stream with Consume"
+                f"{self._waiting.total} pulls are already waiting on this listener: retry later, or use Consume"
             )
-        self._waiting += 1
+        self._waiting.add(caller.principal)
         try:
             return await self._pull(caller, request, time_left_s)
         finally:
-            self._waiting -= 1
+            self._waiting.release(caller.principal)
 
     async def _pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
         check_group(request.group)
