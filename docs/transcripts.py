@@ -33,11 +33,11 @@ from ottla.kraft.metadata import records, replies, requests
 from ottla.kraft.quorum_controller import ControllerAnswer
 from ottla.kraft.raft import messages as raft
 from ottla.kraft.raft.ready import Role
-from ottla.lab.loop import simulate
-from ottla.lab.network import SimPeerNetwork
-from ottla.lab.sim_cluster import FOUNDING_S, SimCluster, until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
+from ottla.simulator.cluster import FOUNDING_S, SimCluster, until
+from ottla.simulator.loop import simulate
+from ottla.simulator.network import SimPeerNetwork
 
 TARGET = Path(__file__).parent / "concepts/transcripts.md"
 BLOCK = re.compile(
@@ -336,7 +336,7 @@ def transcript(name: str, seed: int = 1) -> list[str]:
 
     async def run_scenario() -> list[str]:
         cluster = RecordedCluster(seed)
-        with patch("ottla.lab.sim_cluster.SimPeerNetwork", partial(_RecordedNetwork, cluster)), capture_logs():
+        with patch("ottla.simulator.cluster.SimPeerNetwork", partial(_RecordedNetwork, cluster)), capture_logs():
             await cluster.found()
             await asyncio.sleep(QUIET_S)
             await SCENARIOS[name](cluster)

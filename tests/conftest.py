@@ -10,7 +10,7 @@ from collections.abc import Generator
 import pytest
 from hypothesis import HealthCheck, settings
 
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.needs import SKIP_PREFIX, is_available, skip_without
 from tests.stages import STAGES, stage_of
 from tests.support.seeds import FIRST_SEED

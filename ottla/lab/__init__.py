@@ -1,4 +1,4 @@
-"""Test tools for clusters: faults, conditions to wait for, and a simulator with virtual time, disks and network.
+"""The cluster that tests see: its addresses, topics and faults, and conditions to wait for.
 
-Start with `cluster.py`, which users' tests see, or with `sim_cluster.py` for the simulator. README.md has a map.
+Start with `cluster.py`. README.md has a map.
 """

@@ -11,7 +11,7 @@ from ottla.kraft.raft.membership import Member, Membership
 from ottla.kraft.raft.messages import AnyMessage, Entry, EntryKind
 from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.kraft.store import RaftStore
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 
 
 class Register:

@@ -10,8 +10,8 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import AllocateProducerIds, CreateTopics, NewTopic
-from ottla.lab.disk import SimDisk
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.disk import SimDisk
 
 T = TypeVar("T")
 

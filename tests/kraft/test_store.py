@@ -13,8 +13,8 @@ from ottla.kraft.raft.messages import DirectoryIds, Entry, EntryKind, HardState,
 from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Persist, Restored
 from ottla.kraft.store import FOLDER, RaftStore
 from ottla.kraft.store_writer import StoreWriter
-from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.loop import simulate
 from ottla.storage.errors import DiskFullError, LogDamagedError, UnreadableFileError
 from tests.kraft.raft.bench import entries_of, snapshot_of
 from tests.support.seeds import seeds

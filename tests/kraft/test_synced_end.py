@@ -9,8 +9,8 @@ from ottla.kraft import synced_end
 from ottla.kraft.raft.messages import Entry, EntryKind, HardState
 from ottla.kraft.raft.ready import Persist
 from ottla.kraft.store import FOLDER, RaftStore
-from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.loop import simulate
 from ottla.storage.errors import LogDamagedError
 
 BOUND = f"{FOLDER}/{synced_end.FILE_NAME}"

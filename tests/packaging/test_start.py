@@ -10,11 +10,11 @@ from tests.support.timeouts import LIMIT_S
 NODE = "ottla.cluster.node.node"
 SDK = "ottla.sync"
 SIMULATOR = {
-    "ottla.lab.loop",
-    "ottla.lab.network",
-    "ottla.lab.sim_channels",
-    "ottla.lab.sim_cluster",
-    "ottla.lab.sim_services",
+    "ottla.simulator.loop",
+    "ottla.simulator.network",
+    "ottla.simulator.channels",
+    "ottla.simulator.cluster",
+    "ottla.simulator.services",
 }
 EVERY_NAME = "import sys, ottla; [getattr(ottla, name) for name in dir(ottla)]; print(*sys.modules)"
 HEAVY = {
@@ -49,5 +49,5 @@ def test_only_simulations_load_the_simulator(program: str) -> None:
 
 
 def test_the_simulator_has_the_modules_that_others_must_not_load() -> None:
-    loaded = modules_after("import sys, ottla.lab.sim_channels, ottla.lab.loop; print(*sys.modules)")
+    loaded = modules_after("import sys, ottla.simulator.channels, ottla.simulator.loop; print(*sys.modules)")
     assert loaded >= SIMULATOR

@@ -15,9 +15,9 @@ from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceSe
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.stream import decode_batches
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import SimCluster, until
 from ottla.storage.disk_reads import BLOCKING
 from tests.integration.load import Load
 from tests.support.callers import ANYBODY

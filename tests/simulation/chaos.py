@@ -23,7 +23,7 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, FaultRule, Workload
 from ottla.chaos.targets.simulated import CHECK_EVERY_S, SimulatedTarget
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
 from tests.simulation.brokers import RECOVERY_S, TOPIC, create_topic, equal_logs
 from tests.simulation.subscriber import Subscriber
 from tests.support.callers import ANYBODY

@@ -8,8 +8,8 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ConfigsAltered
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
+from ottla.simulator.cluster import SimCluster, until
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.support.callers import ANYBODY
 

@@ -14,8 +14,8 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import ControllerRequest, CreateTopics, DeleteTopics, NewTopic
-from ottla.lab.sim_cluster import SimCluster
 from ottla.records.record import BatchBuilder
+from ottla.simulator.cluster import SimCluster
 from tests.simulation.brokers import TOPIC, call, equal_logs, leader_of
 from tests.simulation.chaos import ChaosCluster
 from tests.support.callers import ANYBODY

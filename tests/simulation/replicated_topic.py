@@ -13,7 +13,7 @@ from ottla.kraft.metadata.requests import (
     NewTopic,
     Reassignment,
 )
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC
 from tests.simulation.topic_cluster import TopicCluster
 

@@ -12,8 +12,8 @@ from typing import NamedTuple
 from ottla.client.batches import Delivery
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
-from ottla.lab.sim_channels import CLIENT
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.channels import CLIENT
+from ottla.simulator.cluster import SimCluster
 from tests.simulation.brokers import TOPIC, create_topic, equal_logs
 from tests.simulation.chaos import ChaosCluster, random_faults
 

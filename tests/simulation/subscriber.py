@@ -10,8 +10,8 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.subscriptions import FetchSubscriptions, PartitionUpdate
-from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
+from ottla.simulator.cluster import SimCluster
 from ottla.storage.disk_reads import BLOCKING
 from tests.simulation.brokers import TOPIC, leader_of
 from tests.support.callers import ANYBODY

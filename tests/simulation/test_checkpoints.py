@@ -11,8 +11,8 @@ from structlog.testing import capture_logs
 
 from ottla.cluster.node.opened_storage import PROGRESS_EVERY_S
 from ottla.errors import OttlaError
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
+from ottla.simulator.cluster import SimCluster, until
 from ottla.storage import log_checkpoint
 from tests.simulation.brokers import TOPIC, create_topic, leader_of, produce_once, until_in_sync
 from tests.support.seeds import seeds

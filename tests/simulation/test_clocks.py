@@ -13,9 +13,9 @@ from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceSe
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.soft_state.broker_clocks import FRESH_MS, SKEW_MAX_MS
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.records.record import BatchBuilder
+from ottla.simulator.cluster import SimCluster, SimNode, until
+from ottla.simulator.loop import simulate
 from ottla.storage.errors import InvalidTimestampError
 from tests.simulation.brokers import TOPIC, connect_clients, create_topic, leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving

@@ -7,9 +7,9 @@ import pytest
 from ottla.cluster.metrics.cluster_facts import ClusterFacts, GroupLag
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import simulate
 from tests.simulation.brokers import TOPIC, create_topic, leader_of
 from tests.simulation.groups import commit, create_offsets_topic, serving
 from tests.support.callers import ANYBODY

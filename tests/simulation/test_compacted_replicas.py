@@ -6,8 +6,8 @@ from unittest import mock
 import pytest
 
 from ottla.kraft.metadata.requests import ElectLeaders
-from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
+from ottla.simulator.cluster import until
 from ottla.storage.log_directory import STRAY_SUFFIX
 from ottla.storage.replaced_logs import ReplacedLogs
 from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S

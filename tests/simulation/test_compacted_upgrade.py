@@ -18,7 +18,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher, _common_end
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.kraft.metadata.requests import ElectLeaders, UpdateMetadataLevel
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from ottla.storage import log_checkpoint
 from ottla.storage.compaction.compactor import CompactionLimits
 from ottla.storage.log_checkpoint import LogCheckpoint

@@ -15,8 +15,8 @@ from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.produce import PartitionBatches
 from ottla.kraft.metadata.requests import ElectLeaders
-from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
+from ottla.simulator.cluster import until
 from ottla.storage.errors import LogDamagedError, LogOfflineError
 from ottla.storage.log_directory import IDENTITY_FILE
 from tests.simulation.brokers import TOPIC, connect_clients

@@ -7,7 +7,7 @@ import pytest
 
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.kraft.metadata.requests import CreateTopics, DeleteTopics, NewTopic
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC, until_in_sync
 from tests.support.small_cluster import SETTLE_S, small_cluster
 

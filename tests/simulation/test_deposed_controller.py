@@ -9,7 +9,7 @@ from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
 from ottla.kraft.raft.errors import NotLeaderError
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 
 A_CHANGE = AlterConfigs(
     changes=(ConfigChange(resource=ConfigResource(ResourceType.BROKER, ""), set={"log.retention.ms": "1000"}),)

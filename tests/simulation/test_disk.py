@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from ottla.lab.disk import SimDisk, SimFile
+from ottla.simulator.disk import SimDisk, SimFile
 
 
 def test_a_crash_keeps_synced_bytes_and_a_torn_prefix_of_the_rest() -> None:

@@ -16,9 +16,9 @@ from ottla.cluster.services.produce import PartitionBatches
 from ottla.kraft.metadata.replies import LeadersElected
 from ottla.kraft.metadata.requests import ElectLeaders, RegisterBrokerRequest
 from ottla.kraft.quorum_controller import QuorumController
-from ottla.lab.disk import SimDisk, SimFile
-from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
+from ottla.simulator.cluster import until
+from ottla.simulator.disk import SimDisk, SimFile
 from ottla.storage import log_checkpoint
 from ottla.storage.batch_scan import SECTOR_BYTES
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id

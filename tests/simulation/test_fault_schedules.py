@@ -12,8 +12,8 @@ from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL, ACKS_LEADER, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
 from ottla.lab.faults import CutLinks, both_ways
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import simulate
 from ottla.storage.disk_reads import BLOCKING
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.simulation.chaos import run_scenario, scheduled

@@ -12,8 +12,8 @@ from ottla.kraft.metadata.recovery import LEADER_EPOCHS
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.kraft.store import RaftStore
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, SimNode, until
+from ottla.simulator.cluster import SimCluster, SimNode, until
+from ottla.simulator.loop import simulate
 from tests.simulation import one_partition
 from tests.simulation.brokers import TOPIC, create_topic, equal_logs, sdk_load, until_in_sync
 from tests.support.callers import ANYBODY

@@ -10,7 +10,7 @@ from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import DeleteTopics
-from ottla.lab.sim_cluster import SimCluster, SimNode, until
+from ottla.simulator.cluster import SimCluster, SimNode, until
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.disk_reserve import RESERVE_FILE_BYTES
 from ottla.storage.errors import DiskFullError

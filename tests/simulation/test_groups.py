@@ -6,8 +6,8 @@ import pytest
 
 from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import simulate
 from tests.simulation.brokers import create_topic
 from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.groups import Groups, commit, create_offsets_topic, keep_committing, positions, serving

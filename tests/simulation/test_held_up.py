@@ -12,8 +12,8 @@ from ottla.kraft.metadata.records import Record
 from ottla.kraft.metadata.requests import CreateTopics, FenceBroker, NewTopic, SettleBroker
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.quorum_controller import QuorumController
-from ottla.lab.loop import SimLoop, simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import SimLoop, simulate
 from tests.support.seeds import seeds
 
 SESSION_MS = 1300

@@ -15,7 +15,7 @@ from ottla.client.maintenance.reassignment_plan import plan_rebalance
 from ottla.client.producer import Producer
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata.records import HOSTS_LEVEL
-from ottla.lab.sim_cluster import SimCluster, SimNode, until
+from ottla.simulator.cluster import SimCluster, SimNode, until
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
 from tests.support.seeds import seeds
 

@@ -7,8 +7,8 @@ from structlog.testing import capture_logs
 
 from ottla.cluster.node.initial_topics import RETRY_S, InitialTopics
 from ottla.kraft.metadata.requests import NewTopic
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
+from ottla.simulator.loop import simulate
 
 
 def test_all_nodes_may_create_the_topics_and_one_that_needs_more_brokers_delays_no_other() -> None:

@@ -8,7 +8,7 @@ import pytest
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.interleaving import INTERLEAVING, Interleaving
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 def yielding_pauses(seed: int, yield_chance: float) -> list[int]:

@@ -17,7 +17,7 @@ from ottla.kraft.metadata.requests import (
     UnregisterBrokerRequest,
 )
 from ottla.kraft.quorum_controller import ControllerAnswer, QuorumController
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 from tests.simulation.brokers import TOPIC
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds

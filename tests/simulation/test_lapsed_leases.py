@@ -10,7 +10,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 from ottla.storage.producers.request_ids import KEPT_MS
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tests.simulation.brokers import TOPIC

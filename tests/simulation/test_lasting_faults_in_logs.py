@@ -11,8 +11,8 @@ import structlog
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.errors import OttlaError
-from ottla.lab.loop import SimLoop, simulate
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
+from ottla.simulator.loop import SimLoop, simulate
 from tests.simulation.brokers import leader_id
 from tests.simulation.one_partition import produce, start
 

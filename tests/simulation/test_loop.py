@@ -5,7 +5,7 @@ from contextvars import ContextVar
 
 import pytest
 
-from ottla.lab.loop import SPARE_TIMERS, DeadlockError, simulate
+from ottla.simulator.loop import SPARE_TIMERS, DeadlockError, simulate
 
 NAME: ContextVar[str] = ContextVar("name")
 

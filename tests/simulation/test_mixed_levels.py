@@ -14,8 +14,8 @@ from ottla.kraft.metadata import cluster_state, records
 from ottla.kraft.metadata.errors import FeatureUpdateFailedError
 from ottla.kraft.metadata.requests import UpdateMetadataLevel
 from ottla.kraft.raft.messages import AnyMessage, encode
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import simulate
 from ottla.storage import checkpoint
 from tests.simulation.brokers import create_topic
 from tests.simulation.messages.delays import committed, create_delays_topic, publish_with_retries, request

@@ -10,8 +10,8 @@ from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.producer import Producer
 from ottla.cluster.replication.partition_state import FollowerState
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.loop import simulate
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import OffsetOutOfRangeError
 from tests.simulation.chaos import random_faults, run_scenario

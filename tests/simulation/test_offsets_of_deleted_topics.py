@@ -13,7 +13,7 @@ from ottla.kraft.metadata.requests import (
     Reassignment,
 )
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from tests.simulation.brokers import TOPIC
 from tests.simulation.object_storage.backed_up import LIMIT_S, BackedUpCluster, backed_up_cluster

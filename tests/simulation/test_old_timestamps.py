@@ -6,7 +6,7 @@ import pytest
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.storage.batches import batch
 from tests.support.callers import ANYBODY

@@ -11,7 +11,7 @@ from ottla.client.cluster_check import check_cluster
 from ottla.cluster.peers.routes import Route
 from ottla.kraft.metadata.records import ROUTES_LEVEL
 from ottla.kraft.metadata.requests import UpdateMetadataLevel
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import controller_id
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.test_degraded_brokers import RECOVERY_S, Cluster, running

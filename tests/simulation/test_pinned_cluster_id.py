@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 
 pytestmark = pytest.mark.virtual_time
 

@@ -6,7 +6,7 @@ import pytest
 
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.replicated_topic import replicated_topic
 

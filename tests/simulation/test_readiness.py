@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from ottla.cluster.failover.readiness import Readiness
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 
 pytestmark = pytest.mark.virtual_time
 

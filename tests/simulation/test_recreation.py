@@ -3,7 +3,7 @@
 import pytest
 
 from ottla.chaos.scenario import FaultRule
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.simulation.chaos import random_faults, scheduled
 from tests.simulation.recreation import run_recreation
 from tests.support.seeds import seeds

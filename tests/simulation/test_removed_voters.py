@@ -9,9 +9,9 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
-from ottla.lab.invariants.watch import InvariantWatch
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.invariants.watch import InvariantWatch
+from ottla.simulator.loop import simulate
 from tests.simulation.brokers import TOPIC, create_topic, equal_logs, leader_id, sdk_load, until_in_sync
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds

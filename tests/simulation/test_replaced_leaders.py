@@ -8,7 +8,7 @@ import pytest
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
 from ottla.cluster.services.subscriptions import FetchSubscriptions
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from ottla.storage.errors import OffsetOutOfRangeError
 from tests.simulation.brokers import TOPIC, controller_id
 from tests.simulation.replicated_topic import replicated_topic

@@ -17,9 +17,9 @@ from ottla.cluster.repair.scrub import FILE, RESOLVE_EVERY_S, ScrubPosition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import ElectLeaders
-from ottla.lab.sim_cluster import until
 from ottla.records.batch import CRC_AT, DELETE_HORIZON_BIT, HEADER_BYTES, iter_headers, parse_header, seal
 from ottla.records.record import BatchBuilder
+from ottla.simulator.cluster import until
 from ottla.storage import checkpoint, log_checkpoint
 from ottla.storage.errors import SegmentDamagedError
 from tests.simulation.brokers import TOPIC, connect_clients

@@ -11,7 +11,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import Acl, Operation, ResourceKind
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
 from tests.cluster.security.authorization.secured import allow, deny
 from tests.simulation.brokers import TOPIC, call, create_topic
 from tests.support.callers import ANYBODY

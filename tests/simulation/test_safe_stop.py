@@ -13,8 +13,8 @@ from ottla.kraft.metadata.requests import (
     NewTopic,
     Reassignment,
 )
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import simulate
 from tests.simulation.brokers import TOPIC, controller_id
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds

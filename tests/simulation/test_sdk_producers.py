@@ -12,8 +12,8 @@ import pytest
 from ottla.client.channels import CHANNELS
 from ottla.client.errors import ClientError, UnknownOutcomeError
 from ottla.client.producer import Producer
-from ottla.lab.loop import simulate
-from ottla.lab.sim_channels import CLIENT, SimChannels
+from ottla.simulator.channels import CLIENT, SimChannels
+from ottla.simulator.loop import simulate
 from tests.simulation.brokers import TOPIC, equal_logs, leader_id
 from tests.simulation.one_partition import start
 from tests.simulation.sdk_producers import run_producers

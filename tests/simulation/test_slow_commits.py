@@ -11,7 +11,7 @@ from ottla.client.admin import Admin
 from ottla.client.producer import Producer
 from ottla.common.concurrency import run_until_first_ends
 from ottla.kraft.metadata.requests import AllocateProducerIds, BrokerHeartbeat
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic

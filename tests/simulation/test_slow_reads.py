@@ -10,11 +10,11 @@ from ottla import Consumer
 from ottla.client.channels import CHANNELS
 from ottla.cluster.services import fetch
 from ottla.cluster.services.fetch import FetchPosition
-from ottla.lab.disk import SimDisk, SimFile
-from ottla.lab.loop import simulate
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import until
+from ottla.simulator.disk import SimDisk, SimFile
+from ottla.simulator.loop import simulate
 from tests.simulation.brokers import TOPIC, equal_logs, produce_once, until_in_sync
 from tests.simulation.chaos import random_faults, run_scenario
 from tests.simulation.topic_cluster import retried

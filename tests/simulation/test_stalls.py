@@ -15,10 +15,10 @@ from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerErro
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced
 from ottla.errors import OttlaError
-from ottla.lab.loop import simulate
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.batch import parse_header
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
 from tests.simulation.brokers import TOPIC
 from tests.simulation.one_partition import leading, produce, start

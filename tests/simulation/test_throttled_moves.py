@@ -16,7 +16,7 @@ from ottla.kraft.metadata.requests import (
     NewTopic,
     Reassignment,
 )
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 from tests.simulation.brokers import TOPIC
 from tests.storage.batches import batch
 from tests.support.callers import ANYBODY

@@ -13,8 +13,8 @@ from ottla.client.admin import Admin
 from ottla.client.security.acl_roles import TOPIC, allowing_acls
 from ottla.kraft.metadata.acls import CLUSTER_NAME, Acl, AclFields, Operation, PatternType, Permission, ResourceKind
 from ottla.kraft.metadata.config_definitions import TOPIC_SYNONYMS
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
+from ottla.simulator.loop import simulate
 from ottla.topic_files.applying import Applier, create_missing
 from ottla.topic_files.exporting import RECORD_KEYS, export
 from ottla.topic_files.formatting import to_toml

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.simulation.chaos import NODE_FAULTS, random_faults, run_scenario
 from tests.support.seeds import seeds
 

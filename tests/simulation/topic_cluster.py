@@ -17,9 +17,9 @@ from ottla.kraft.metadata.records import CLUSTER
 from ottla.kraft.metadata.replies import ConfigsAltered, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, ControllerRequest, CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
+from ottla.simulator.cluster import SimCluster, until
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.wire.messages.offset_commit import (

@@ -5,7 +5,7 @@ import traceback
 
 import pytest
 
-from ottla.lab.disk import SimFile
+from ottla.simulator.disk import SimFile
 
 READ_S = 0.05
 

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 from msgspec import structs
 
 from ottla.errors import OttlaError
-from ottla.lab.disk import SimDisk
 from ottla.records.placeholders import decode_with_placeholders, placeholder_reason
 from ottla.records.record import Record, decode_batch, encode_batch
+from ottla.simulator.disk import SimDisk
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.any_batches import BATCHES, KNOWN_CASES, MAX, MIN, RawBatch

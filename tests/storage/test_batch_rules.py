@@ -7,11 +7,11 @@ from collections.abc import Callable
 import pytest
 
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import InvalidRecordError
 from ottla.records.record import decode_batch
+from ottla.simulator.disk import SimDisk
 from ottla.storage.batch_rules import BATCHES_MAX, DECODED_RECORDS_MAX
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import InvalidTimestampError, TransactionalBatchError

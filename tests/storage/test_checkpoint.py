@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 from ottla.storage import checkpoint
 from ottla.storage.errors import UnreadableFileError
 from tests.storage.batches import run

@@ -14,10 +14,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ottla.errors import OttlaError
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import iter_validated
 from ottla.records.compression import Compression
 from ottla.records.record import Record, decode_batch
+from ottla.simulator.disk import SimDisk
 from ottla.storage.compaction import latest_offsets, segment_work
 from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compacting
 from ottla.storage.compaction.compactor import CompactionLimits, CompactionResult

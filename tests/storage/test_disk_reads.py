@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
 from ottla.records.stream import end_offset
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.loop import simulate
 from ottla.storage import real_disk
 from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
 from ottla.storage.errors import LogDamagedError, OffsetOutOfRangeError

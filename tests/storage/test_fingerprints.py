@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import iter_headers
+from ottla.simulator.disk import SimDisk
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.log_config import LogConfig

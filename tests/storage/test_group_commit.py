@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 from ottla.storage.errors import LogOfflineError
 from ottla.storage.group_commit import GroupCommit
 from ottla.storage.log_config import LogConfig

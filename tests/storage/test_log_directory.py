@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 from ottla.storage.errors import DataDirectoryError, LogOfflineError
 from ottla.storage.log_directory import METADATA_FOLDER, LogDirectory, LogIdentity, LogKey
 from ottla.storage.partition_log import PartitionLog

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from ottla.common.formats import ACTIVE_INDEX_LEVEL
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import CRC_AT
+from ottla.simulator.disk import SimDisk
 from ottla.storage import log_checkpoint
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError

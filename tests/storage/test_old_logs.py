@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.errors import OttlaError
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import BatchHeader, parse_header
 from ottla.records.buffer import Buffer
+from ottla.simulator.disk import SimDisk
 from ottla.storage import checkpoint, log_checkpoint, segment_check
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import rewind_producers

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import HEADER_BYTES, iter_headers, parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import BatchBuilder, decode_batch
+from ottla.simulator.disk import SimDisk
 from ottla.storage import log_checkpoint
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import (

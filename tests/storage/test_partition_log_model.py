@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from ottla.common.formats import ACTIVE_INDEX_LEVEL
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import parse_header
+from ottla.simulator.disk import SimDisk
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig

@@ -16,7 +16,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 from ottla.storage import file_sync, real_disk
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import DataDirectoryError

@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from ottla.errors import OttlaError
-from ottla.lab.disk import SimDisk, SimFile
-from ottla.lab.loop import simulate
 from ottla.records.batch import HEADER_BYTES, iter_headers
 from ottla.records.transactions import Marker, ProducerIdAndEpoch
+from ottla.simulator.disk import SimDisk, SimFile
+from ottla.simulator.loop import simulate
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogDamagedError, UnusableCopyError
 from ottla.storage.indexes import index_files

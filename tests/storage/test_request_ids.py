@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import BatchHeader
 from ottla.records.errors import InvalidRecordError
+from ottla.simulator.disk import SimDisk
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig

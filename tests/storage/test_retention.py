@@ -7,7 +7,7 @@ import random
 import pytest
 
 from ottla.errors import OttlaError
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import CleanupPolicy, LogConfig
 from ottla.storage.log_maintenance import expired_segments

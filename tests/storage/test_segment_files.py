@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.storage.segment_files import SegmentFiles
 
 

@@ -9,8 +9,8 @@ from collections.abc import Callable
 import pytest
 
 from ottla.errors import OttlaError
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import HEADER_BYTES
+from ottla.simulator.disk import SimDisk
 from ottla.storage import clean_stop
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from ottla.lab.disk import SimDisk
 from ottla.records.stream import decode_batches
+from ottla.simulator.disk import SimDisk
 from ottla.storage.errors import LogOfflineError
 from ottla.storage.log_directory import LogIdentity
 from ottla.storage.replaced_logs import ReplacedLogs

@@ -7,12 +7,12 @@ import pytest
 from msgspec.structs import replace
 
 from ottla.common.formats import ACTIVE_INDEX_LEVEL
-from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
 from ottla.records.batch import iter_headers
 from ottla.records.errors import InvalidRecordError
 from ottla.records.stream import end_offset
 from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.loop import simulate
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.indexes import transaction_index
 from ottla.storage.log_append import TransactionalAppend

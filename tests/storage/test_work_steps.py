@@ -10,10 +10,10 @@ from typing import TypeVar
 import pytest
 
 from ottla.common.cpu_threads import CPU_THREADS
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import BatchHeader
 from ottla.records.compression import Compression
 from ottla.records.record import unpacked
+from ottla.simulator.disk import SimDisk
 from ottla.storage import log_lookup
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog

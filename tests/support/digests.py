@@ -14,7 +14,7 @@ from collections.abc import Callable
 import msgspec
 import structlog
 
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.kraft.raft.schedules import random_acts
 from tests.kraft.raft.simulation import Simulation
 from tests.simulation.chaos import random_faults, run_scenario

@@ -1,6 +1,6 @@
 """Log directories on a simulated disk."""
 
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory
 from tests.storage.batches import NOW_MS

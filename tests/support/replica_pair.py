@@ -9,7 +9,7 @@ from ottla.cluster.peers.network import Peer, PeerStream
 from ottla.cluster.replication.leader_session import LeaderSession
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.cluster.replication.replicas import Led, Pipe, flush, pipes, quota
 from tests.storage.batches import batches_of
 from tests.support.clocks import SetClock

@@ -1,6 +1,6 @@
 """A small simulated cluster for MessagingService."""
 
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
 from tests.simulation.brokers import create_topic
 from tests.simulation.groups import create_offsets_topic
 

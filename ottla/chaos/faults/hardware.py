@@ -15,7 +15,7 @@ from ottla.chaos.targets.ports import NetworkTarget
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.lab.faults import both_ways
-from ottla.lab.invariants.replicas import ALL_REPLICAS
+from ottla.simulator.invariants.replicas import ALL_REPLICAS
 
 EFFECT_POLL_S, EFFECT_POLLS = 0.1, 150
 """A fault that has not affected anything yet is prolonged by up to 15 s."""

@@ -29,7 +29,7 @@ from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.common.clock import wall_ms
 from ottla.common.wording import counted
 from ottla.errors import OttlaError
-from ottla.lab.object_store import end_frequent_listings
+from ottla.simulator.object_store import end_frequent_listings
 from ottla.v1 import admin_pb2 as pb
 
 URL_KEY = "remote.storage.url"

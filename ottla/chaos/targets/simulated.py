@@ -37,10 +37,10 @@ from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
 from ottla.kraft.store import RaftStore
-from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.nodes import Action
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster, SimNode, StillRunningError
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import SimCluster, SimNode, StillRunningError
+from ottla.simulator.invariants.watch import InvariantWatch
 from ottla.storage import log_checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.indexes import active_index

@@ -12,7 +12,7 @@ from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.cluster.replication.replicas import TOPIC_ID, flush, lead, replica
 from tests.support.clocks import LoopSetClock
 

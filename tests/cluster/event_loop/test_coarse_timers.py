@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from ottla.cluster.event_loop.coarse_timers import TICK_S, TIMEOUTS_PER_TICK, CoarseTimers
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 pytestmark = pytest.mark.virtual_time
 

@@ -15,7 +15,7 @@ from ottla.cluster.event_loop.garbage import (
     LastCollection,
     collect_often,
 )
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 MB = 1 << 20
 

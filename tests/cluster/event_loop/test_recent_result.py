@@ -3,7 +3,7 @@
 import asyncio
 
 from ottla.cluster.event_loop.recent_result import RecentResult
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 class _SlowCounter:

@@ -9,7 +9,7 @@ import pytest
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.lab.loop import SimLoop, simulate
+from ottla.simulator.loop import SimLoop, simulate
 
 
 class _FailingOperation:

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 def test_few_tasks_start_per_round_in_arrival_order() -> None:

@@ -21,8 +21,8 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.replies import BrokerRegistered, HeartbeatReply, Reply
 from ottla.kraft.metadata.requests import BrokerHeartbeat, RegisterBrokerRequest
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.loop import simulate
 
 SESSION_MS = 600
 HEARTBEAT_MS = 100

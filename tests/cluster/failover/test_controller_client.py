@@ -14,7 +14,7 @@ from ottla.kraft.metadata.errors import NotControllerError, UnknownTopicError
 from ottla.kraft.metadata.replies import Done
 from ottla.kraft.metadata.requests import AllocateProducerIds
 from ottla.kraft.quorum_controller import ControllerAnswer
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.cluster.peers.test_rpc import direct_rpc
 
 REQUEST = AllocateProducerIds(node_id=3, broker_epoch=1)

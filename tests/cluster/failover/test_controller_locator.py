@@ -8,7 +8,7 @@ from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.failover.controller_locator import no_leader
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.kraft.metadata.requests import DeleteTopics
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 from tests.support.callers import ANYBODY
 
 

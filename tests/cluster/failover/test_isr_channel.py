@@ -11,7 +11,7 @@ from ottla.kraft.metadata.errors import IneligibleReplicaError, Refusal
 from ottla.kraft.metadata.replies import AlteredPartition, PartitionsAltered, Reply
 from ottla.kraft.metadata.requests import AlterPartition, IsrMember
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 GOOD, BAD = UUID(int=1), UUID(int=2)
 

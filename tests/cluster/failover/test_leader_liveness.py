@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from ottla.cluster.failover.leader_liveness import MAX_WAIT_S, LeaderLiveness
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 class World:

@@ -19,9 +19,9 @@ from ottla.kraft.metadata.image import (
     TopicImage,
 )
 from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType, TermStart
-from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.loop import simulate
 from tests.cluster.replication.harness import T0, Harness, led_by
 from tests.cluster.replication.replicas import TOPIC_ID, disk
 from tests.support.clocks import SetClock

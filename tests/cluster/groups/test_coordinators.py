@@ -15,7 +15,7 @@ from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration, TopicImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from tests.cluster.groups.consumer.harness import topic_id
 from tests.cluster.replication.replicas import TOPIC_ID, flush, lead, replica

@@ -15,7 +15,7 @@ from ottla.cluster.groups.requests import Commit, ConsumerHeartbeat, Delete, Hea
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse

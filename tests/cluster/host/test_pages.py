@@ -14,7 +14,7 @@ from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, MetricKind, Sample, labels, single_series
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 class _Node:

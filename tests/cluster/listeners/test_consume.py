@@ -17,7 +17,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
 )
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.security.authorization.authorizer import AllowAll
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.callers import ANYBODY
 

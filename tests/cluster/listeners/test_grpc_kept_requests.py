@@ -16,7 +16,7 @@ from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.send_budget import SendBudget
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.cluster.listeners.test_consume import Idle, Rounds

@@ -18,9 +18,9 @@ from ottla.cluster.services.send_budget import PRINCIPAL_FACTOR, SMALL_BYTES, Se
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
 from ottla.records.batch import batch_without_records, iter_headers
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.loop import simulate
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.log_config import LogConfig
 from ottla.wire.codec import decode

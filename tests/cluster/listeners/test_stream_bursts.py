@@ -13,7 +13,7 @@ import pytest
 
 from ottla.cluster.listeners.grpc.transport import burst_server
 from ottla.cluster.listeners.grpc.transport.burst_server import BURST_EVENTS, BURST_S, BurstServer
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 CALLER = ContextVar("caller", default="nobody")
 PER_BURST = 10

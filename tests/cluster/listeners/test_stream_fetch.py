@@ -27,7 +27,7 @@ from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.v1 import common_pb2
 from ottla.v1 import log_pb2 as pb
 from tests.cluster.replication.replicas import append

@@ -18,7 +18,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.messaging.publishing.rounds import Outcome
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.buffering_stream import BufferingStream

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from ottla.cluster.membership import directory_id
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.storage import checkpoint
 from ottla.storage.errors import UnreadableFileError
 from tests.cluster.replication.replicas import disk

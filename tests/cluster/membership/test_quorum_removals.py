@@ -12,7 +12,7 @@ from ottla.cluster.peers.rpc import PeerRpc
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.kraft.raft.membership import ChangeKind, Member, MembershipChange
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.support.clocks import LoopSetClock
 
 

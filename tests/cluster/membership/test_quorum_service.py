@@ -17,7 +17,7 @@ from ottla.kraft.raft.membership import ChangeKind, Member, Membership, Membersh
 from ottla.kraft.raft.progress import ReplicationState
 from ottla.kraft.raft.ready import Role
 from ottla.kraft.raft.status import FollowerStatus, RaftStatus
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.cluster.peers.test_rpc import direct_rpc
 from tests.support.clocks import SetClock
 

@@ -16,8 +16,8 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.requests import CreateTopics, DeleteTopics, NewTopic
 from ottla.kraft.raft.ready import Role
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SYNC_SECONDS, SimCluster, until
+from ottla.simulator.cluster import SYNC_SECONDS, SimCluster, until
+from ottla.simulator.loop import simulate
 from tests.simulation.brokers import TOPIC, controller_id, create_topic, leader_id
 from tests.storage.batches import batch
 from tests.support.callers import ANYBODY

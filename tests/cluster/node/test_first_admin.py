@@ -13,8 +13,8 @@ from ottla.cluster.settings.node_config import load
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.replies import ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterUserScramCredentials
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
+from ottla.simulator.loop import simulate
 
 
 def test_the_node_asks_until_the_cluster_has_had_a_user(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerRefusedError, PeerStream, Probe
 from ottla.cluster.peers.raft_links import RaftLinks
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.loop import simulate
 
 
 class World:

@@ -10,7 +10,7 @@ import pytest
 
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerService, PeerStream, Probe
 from ottla.cluster.peers.raft_links import DOUBT_S, MIN_RENEWAL_AGE_S, RaftLinks
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 pytestmark = pytest.mark.virtual_time
 

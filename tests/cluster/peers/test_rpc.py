@@ -12,7 +12,7 @@ from ottla.cluster.peers.routes import MAX_RELAYS
 from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, RECORDS_CLASS_LEVEL
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 METHOD = "Half"
 HALVE: RpcMethod[int, int] = RpcMethod(METHOD, int, int, TrafficClass.CLIENTS)

@@ -12,8 +12,8 @@ from ottla.cluster.replication.isr_proposals import IsrAnswer, RequestedIsr
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.kraft.metadata.image import PartitionRegistration
-from ottla.lab.disk import SimDisk
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.disk import SimDisk
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory
 from tests.cluster.replication.replicas import TOPIC_ID, Pipe, pipes

@@ -3,7 +3,7 @@
 import pytest
 
 from ottla.cluster.replication import frames, leader_session, replica_fetcher
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.cluster.replication.replicas import append, lead, replica
 from tests.support.replica_pair import Pair
 

@@ -17,8 +17,8 @@ from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.kraft.metadata.effective_config import REQUIRED_SETTINGS
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.loop import simulate
 from ottla.records.stream import decode_batches
+from ottla.simulator.loop import simulate
 from ottla.storage.compaction.compactor import NOTHING, CompactionResult
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig

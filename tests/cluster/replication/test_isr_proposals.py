@@ -8,8 +8,8 @@ import pytest
 from ottla.cluster.replication.isr_proposals import REFUSAL_BACKOFF_S, IsrAnswer, IsrProposals, RequestedIsr
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.loop import simulate
 from tests.cluster.replication.replicas import append, lead, replica
 from tests.support.clocks import SetClock
 

@@ -22,9 +22,9 @@ from ottla.cluster.replication.leader_session import ACK_WAIT_S, SMALL_FRAME_BYT
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import ErrorCode
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
 from ottla.records.stream import batch_count
+from ottla.simulator.cluster import until
+from ottla.simulator.loop import simulate
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, disk, flush, lead, pipes, quota, replica

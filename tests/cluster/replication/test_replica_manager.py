@@ -11,9 +11,9 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_fetcher import KEEPALIVE_S
 from ottla.cluster.replication.replica_manager import IN_USE_MS
-from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.loop import simulate
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.log_config import LogConfig
 from tests.cluster.replication.harness import T0, Harness, led_by

@@ -11,9 +11,9 @@ from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_fetcher import _common_end
 from ottla.cluster.replication.truncation_guard import TruncationGuard
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import until
 from ottla.records.errors import CorruptBatchError
+from ottla.simulator.cluster import until
+from ottla.simulator.loop import simulate
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogIdentity
 from ottla.storage.log_truncation import TruncationPlan

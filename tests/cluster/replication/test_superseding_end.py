@@ -8,8 +8,8 @@ import pytest
 from ottla.cluster.replication.frames import LeaderFrame, PartitionData, encode
 from ottla.cluster.replication.partition import Partition
 from ottla.common.formats import LEVEL_OF_0_1_0
-from ottla.lab.sim_cluster import until
 from ottla.records.batch import batch_without_records
+from ottla.simulator.cluster import until
 from ottla.storage import log_checkpoint
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.log_config import LogConfig

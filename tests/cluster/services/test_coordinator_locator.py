@@ -17,7 +17,7 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.replies import Reply, TopicsCreated
 from ottla.kraft.metadata.requests import ControllerRequest
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.kraft.metadata.lab import Lab
 from tests.support.callers import ANYBODY
 

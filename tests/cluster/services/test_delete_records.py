@@ -9,8 +9,8 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.delete_records import DeleteRecordsService, RecordDeletion
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
-from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.loop import simulate
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog

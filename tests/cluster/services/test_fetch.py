@@ -24,7 +24,7 @@ from ottla.cluster.services.fetch import (
 )
 from ottla.cluster.services.offsets import OffsetFound, OffsetQuery, OffsetService
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.log_config import LogConfig

@@ -15,7 +15,7 @@ from ottla.cluster.services.groups import GroupService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.wire.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from ottla.wire.messages.offset_commit import (
     OffsetCommitRequest,

@@ -11,8 +11,8 @@ from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.caller import THIS_BROKER, Caller
 from ottla.cluster.services.produce import ACKS_LEADER, PENDING_LOGS_WAIT_S, PartitionBatches, Produced
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import simulate
 from ottla.storage.errors import DiskFullError
 from ottla.storage.log_directory import LogDirectory
 from tests.simulation.one_partition import batch

@@ -28,10 +28,10 @@ from ottla.cluster.services.produce import (
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
-from ottla.lab.loop import simulate
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError
 from ottla.records.record import BatchBuilder
+from ottla.simulator.loop import simulate
 from ottla.storage.batch_rules import BATCHES_MAX, DECODED_RECORDS_MAX
 from ottla.storage.log_config import LogConfig
 from ottla.storage.producers.errors import OutOfOrderSequenceError

@@ -15,7 +15,7 @@ from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.metadata.replies import CreatedTopic, Done, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import ControllerRequest, CreatePartitions, CreateTopics, ElectLeaders, NewTopic
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.support.callers import ANYBODY
 
 

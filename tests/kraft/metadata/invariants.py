@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration, snapshot_records
 from ottla.kraft.metadata.records import NO_LEADER, PartitionChange, Record
-from ottla.lab.invariants.metadata import check_image
+from ottla.simulator.invariants.metadata import check_image
 
 
 def check_step(

@@ -22,7 +22,7 @@ from ottla.kraft.metadata.requests import (
     NewTopic,
     RegisterBrokerRequest,
 )
-from ottla.lab.invariants.metadata import check_image
+from ottla.simulator.invariants.metadata import check_image
 from tests.kraft.metadata.lab import Lab
 
 

@@ -11,7 +11,7 @@ from ottla.kraft.raft.messages import Entry, EntryKind, HardState
 from ottla.kraft.raft.ready import Persist
 from ottla.kraft.recovery import continue_as_only_voter, read_metadata
 from ottla.kraft.store import RaftStore
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 from tests.kraft.metadata.invariants import check_step
 from tests.kraft.metadata.lab import Lab
 from tests.kraft.raft.bench import snapshot_of

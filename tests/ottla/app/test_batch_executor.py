@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from unittest.mock import Mock, patch
 
 from ottla.app.batch_executor import BatchExecutor
-from ottla.lab.loop import simulate
 from ottla.retries.core.actions import HandlerCall
+from ottla.simulator.loop import simulate
 
 
 def test_a_retry_does_not_join_a_batch_that_waits_for_more_records() -> None:

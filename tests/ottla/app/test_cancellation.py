@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from ottla import Ack, Acknowledgment, App, Retry
-from ottla.lab.loop import simulate
 from ottla.retries.ports import NewRecord
+from ottla.simulator.loop import simulate
 from ottla.testing import TestApp
 from tests.ottla.app.harness import Harness, Process
 

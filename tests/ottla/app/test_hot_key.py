@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from ottla import App, Message
-from ottla.lab.loop import simulate
 from ottla.retries.ports import NewRecord
+from ottla.simulator.loop import simulate
 from ottla.testing.memory_cluster import MemoryCluster
 from tests.ottla.app.harness import LoopClock
 

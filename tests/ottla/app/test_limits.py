@@ -8,9 +8,9 @@ import pytest
 
 from ottla import App, AppError, Message, Retry, RetryTopics, Router
 from ottla.common.durations import DurationError
-from ottla.lab.loop import simulate
 from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.ports import NewRecord
+from ottla.simulator.loop import simulate
 from ottla.testing import TestApp
 from ottla.testing.memory_cluster import MemoryCluster
 from tests.ottla.app.harness import LoopClock

@@ -8,9 +8,9 @@ import pytest
 from ottla import App, DeadLetter, Exponential, Message, Retry, RetryLater
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
-from ottla.lab.loop import simulate
 from ottla.retries.ports import NewRecord
 from ottla.retries.record_log_lines import RecordLogLines
+from ottla.simulator.loop import simulate
 from ottla.testing import TestApp
 from ottla.testing.memory_cluster import ManualClock
 from ottla.v1 import common_pb2

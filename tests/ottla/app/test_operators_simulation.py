@@ -10,11 +10,11 @@ from ottla.app.app import App
 from ottla.app.handlers.message import Message
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry
-from ottla.lab.loop import simulate
 from ottla.retries import action_writer, topic_names
 from ottla.retries.core.finished_offsets import is_reset
 from ottla.retries.core.policy import AfterExhaustion
 from ottla.retries.ports import NewRecord
+from ottla.simulator.loop import simulate
 from tests.ottla.app.harness import EXPIRES_S, Process
 from tests.support.app_history import KEYS, LIMIT_S, PARTITIONS, RECORDS, History
 from tests.support.hostile_headers import NAMES, VALUES

@@ -13,8 +13,8 @@ import pytest
 from ottla import App, AppError, Exponential, Message, Retry
 from ottla.client.errors import BrokerError, DeliveryTimeoutError, NoBrokerError
 from ottla.errors import ErrorCode
-from ottla.lab.loop import simulate
 from ottla.retries.ports import NewRecord
+from ottla.simulator.loop import simulate
 from ottla.v1 import common_pb2
 from tests.ottla.app.harness import Harness, Process
 

@@ -13,10 +13,10 @@ from ottla.app.app import App
 from ottla.app.handlers.errors import DeadLetter
 from ottla.app.handlers.message import Message
 from ottla.client.records import OffsetAndMetadata, TopicPartition
-from ottla.lab.loop import simulate
 from ottla.records.key_partition import partition_for_key
 from ottla.retries import action_writer
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
+from ottla.simulator.loop import simulate
 from tests.ottla.app.harness import Process
 from tests.ottla.app.shop_database import Order, ShopDatabase
 from tests.ottla.app.workers import Workers

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from ottla.lab.loop import simulate
 from ottla.retries import action_writer
 from ottla.retries.core.policy import AfterExhaustion
+from ottla.simulator.loop import simulate
 from tests.support.app_history import History
 from tests.support.seeds import seeds
 

@@ -26,7 +26,7 @@ from ottla.chaos.history import (
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario_files import parse_scenario
 from ottla.client.errors import ClientError
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.support.bad_services import history, result
 
 

@@ -12,7 +12,7 @@ from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario_files import load_scenario, parse_scenario
 from ottla.chaos.simulation import SimulationResult, simulate_scenario
 from ottla.chaos.targets.hooks import HookTarget
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("ci")

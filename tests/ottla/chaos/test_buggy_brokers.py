@@ -47,12 +47,12 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.soft_state import health_judge
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.disk import SimDisk
 from ottla.lab.pausable_loop import NODE
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.retries.core.source_progress import SourceProgress
+from ottla.simulator.disk import SimDisk
 from ottla.storage.compaction import compactor
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.partition_log import PartitionLog

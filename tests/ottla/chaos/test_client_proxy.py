@@ -5,7 +5,7 @@ from contextlib import closing
 
 from ottla.chaos.targets.client_proxy import ClientProxy
 from ottla.chaos.targets.impairments import CLIENTS, Impairment
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.support.timeouts import LIMIT_S
 
 

@@ -16,8 +16,8 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.sim_cluster import SimCluster, until
-from ottla.lab.sim_services import SimCall
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.services import SimCall
 from ottla.v1.groups_pb2 import FetchOffsetsRequest
 from ottla.v1.groups_pb2_grpc import GroupServiceStub
 

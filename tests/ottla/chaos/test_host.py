@@ -6,7 +6,7 @@ from itertools import pairwise
 from ottla.chaos.history import HostObserved
 from ottla.chaos.host import observe_host
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 class LateRecorder(HistoryRecorder):

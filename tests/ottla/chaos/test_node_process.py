@@ -8,7 +8,7 @@ import pytest
 from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.node_process import ImpairedPlatform, NodeProgress
 from ottla.common.concurrency import run_until_first_ends
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 def test_a_node_that_ends_at_the_first_hit_of_a_fault_reports_it(capsys: pytest.CaptureFixture[str]) -> None:

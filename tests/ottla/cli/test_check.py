@@ -6,8 +6,8 @@ import pytest
 
 from ottla.client import cluster_check
 from ottla.client.cluster_check import NO_CONTROLLER, TOO_FEW_IN_SYNC, Finding, missing
-from ottla.lab.loop import simulate
 from ottla.local.cluster import LocalCluster
+from ottla.simulator.loop import simulate
 from ottla.v1 import admin_pb2 as pb
 from tests.ottla.cli.conftest import Ottla
 

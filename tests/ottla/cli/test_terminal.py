@@ -14,8 +14,8 @@ from ottla.client.admin import Admin
 from ottla.client.channels import CHANNELS
 from ottla.client.errors import NoBrokerError
 from ottla.client.records import ConsumerRecord
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import SimCluster
 
 HOSTILE = "eve\x1b]0;title\x07\x9b2J\r"
 ESCAPED = r"eve\x1b]0;title\x07\x9b2J\r"

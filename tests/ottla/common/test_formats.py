@@ -12,8 +12,8 @@ from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.records.group_record import OffsetCommitKey, decode_record, encode_key
 from ottla.cluster.messaging.delays.records import DelayValue, due_ms_of
 from ottla.common.formats import UnknownFormatError
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.retries.core import dead_letter_records, retry_log_records
+from ottla.simulator.cluster import SimCluster, until
 from ottla.storage import checkpoint
 from ottla.storage.producers.producer_state import ProducerStates
 from tests.simulation.brokers import create_topic

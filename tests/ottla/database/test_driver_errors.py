@@ -9,7 +9,7 @@ from ottla import App, DeadLetter
 from ottla.database import Database, DeadLetterTable, Outbox
 from ottla.database.outage import repeat_until_cancelled
 from ottla.lab.cluster import Cluster
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.support.timeouts import LIMIT_S
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from ottla.embedded.nodes import EmbeddedNodes
 from ottla.lab.pausable_loop import PausableLoop
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.support.timeouts import LIMIT_S
 
 

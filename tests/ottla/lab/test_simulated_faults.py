@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from ottla.lab.faults import Cut, Fault, FullDisk, Isolate, Kill, Pause, PowerCut, Slow, in_sync
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
+from ottla.simulator.loop import simulate
 from tests.simulation.brokers import leader_id
 from tests.simulation.one_partition import start
 

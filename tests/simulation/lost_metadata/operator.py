@@ -16,10 +16,10 @@ from ottla.kraft.metadata.requests import (
     Reassignment,
 )
 from ottla.kraft.store import FOLDER, RaftStore
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
+from ottla.simulator.cluster import SimCluster, SimNode, until
+from ottla.simulator.loop import simulate
 from ottla.storage.disk_reads import BLOCKING
 from tests.support.callers import ANYBODY
 

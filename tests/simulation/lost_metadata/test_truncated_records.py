@@ -6,7 +6,7 @@ import copy
 import pytest
 
 from ottla.kraft.metadata.requests import ElectLeaders
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, run_with_cluster, serves, stray
 from tests.support.seeds import seeds
 

@@ -7,7 +7,7 @@ import pytest
 import structlog
 from structlog.testing import capture_logs
 
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, run_with_cluster, stray
 
 CACHED = {"flush.policy": "os", "min.insync.replicas": "1"}

@@ -17,8 +17,8 @@ from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
-from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
+from ottla.simulator.cluster import SimCluster
 from ottla.storage.disk_reads import BLOCKING
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb

@@ -11,8 +11,8 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import SimCluster, until
 from ottla.v1 import admin_pb2
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.admin_pb2_grpc import AdminServiceStub

@@ -6,8 +6,8 @@ from typing import Any
 
 import grpc.aio
 
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import SimCluster
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.simulation.brokers import TOPIC

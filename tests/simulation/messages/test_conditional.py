@@ -13,11 +13,11 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
 from ottla.kraft.metadata.acls import Operation, ResourceKind
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.batch import HEADER_BYTES, assign, parse_header, seal
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder
 from ottla.records.transactions import Marker, ProducerIdAndEpoch
+from ottla.simulator.cluster import SimCluster, until
 from ottla.storage.producers.request_ids import RequestTable
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record

@@ -14,9 +14,9 @@ from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, DeleteTopics
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.key_partition import partition_for_key
+from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.loop import simulate
 from ottla.storage.producers.request_ids import KEPT_MS
 from tests.simulation.brokers import TOPIC, call, create_topic, settled, until_in_sync
 from tests.simulation.chaos import ChaosCluster, random_faults

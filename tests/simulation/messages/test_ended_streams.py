@@ -15,9 +15,9 @@ from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
-from ottla.lab.sim_cluster import until
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.dispatcher import Dispatcher
+from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
 from tests.support.callers import ANYBODY

@@ -15,8 +15,8 @@ from ottla.cluster.messaging.consumers.batch_read import BatchRead
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
 from ottla.cluster.peers.network import PeerGoneError
-from ottla.lab.sim_cluster import SimCluster
 from ottla.retries import topic_names
+from ottla.simulator.cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC

@@ -13,8 +13,8 @@ from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import until
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import until
 from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb
 from ottla.v1.groups_pb2_grpc import GroupServiceStub

@@ -16,7 +16,7 @@ from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.errors import OttlaError
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
 from tests.support.callers import ANYBODY

@@ -15,7 +15,7 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.cluster.security.authorization.secured import allow

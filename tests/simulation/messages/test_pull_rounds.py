@@ -15,7 +15,7 @@ from ottla.cluster.messaging.consumers import offset_committer
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.callers import ANYBODY

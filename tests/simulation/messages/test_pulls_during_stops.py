@@ -11,7 +11,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import AlterPartitionReassignments, ElectLeaders, Reassignment
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.cluster import SimCluster, until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import GROUP, Journal, Publisher

@@ -21,10 +21,10 @@ from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
 from ottla.cluster.services.send_budget import SendBudget, UnreadResponsesError
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import Operation, ResourceKind
-from ottla.lab.sim_cluster import until
 from ottla.records.compression import Compression
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder, decode_records
+from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from tests.cluster.security.authorization.secured import allow, deny

@@ -30,10 +30,10 @@ from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL, RestoreState
 from ottla.kraft.metadata.requests import CloseRetryLog, DeleteRetryLog, UpdateMetadataLevel
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.sim_cluster import SimCluster, until
 from ottla.retries import topic_names
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read
 from ottla.retries.ports import NewRecord
+from ottla.simulator.cluster import SimCluster, until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import connect_clients
 from tests.simulation.groups import create_offsets_topic

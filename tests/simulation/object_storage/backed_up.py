@@ -13,9 +13,9 @@ from ottla.cluster.object_storage.backups import garbage_collection
 from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
 from ottla.cluster.object_storage.keys import ObjectName, RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply
-from ottla.lab.object_store import SimObjectStores
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import until
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import until
+from ottla.simulator.object_store import SimObjectStores
 from tests.cluster.security.authorization.secured import BOOTSTRAP
 from tests.simulation.brokers import TOPIC
 from tests.simulation.topic_cluster import TopicCluster, retried

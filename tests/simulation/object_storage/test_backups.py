@@ -19,10 +19,10 @@ from ottla.kraft.metadata.records import CLUSTER, QuotaPart
 from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.sim_cluster import until
 from ottla.object_store.store import DamagedObjectError
 from ottla.records.batch import assign
 from ottla.records.record import BatchBuilder
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC
 from tests.simulation.lost_metadata.operator import LostMetadata
 from tests.simulation.object_storage.backed_up import (

@@ -14,7 +14,7 @@ from ottla.cluster.services.transactions.markers import MarkerWriter
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.delays import publish_with_retries, request
 from tests.simulation.object_storage.backed_up import LIMIT_S, back_up_during, backed_up_cluster, restored

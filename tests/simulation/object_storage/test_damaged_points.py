@@ -12,8 +12,8 @@ from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.keys import ObjectName, RestorePoint
 from ottla.cluster.object_storage.leaders.repairs import Repairs
 from ottla.kraft.metadata import requests as q
-from ottla.lab.object_store import SimObjectStores
 from ottla.object_store.store import DamagedObjectError, ObjectStoreError
+from ottla.simulator.object_store import SimObjectStores
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import (
     TIERED,

@@ -12,8 +12,8 @@ from ottla.cluster.object_storage.keys import ObjectName
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.invariants.backups import BackupInvariants
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.invariants.backups import BackupInvariants
 from tests.simulation.brokers import TOPIC
 from tests.simulation.lost_metadata.operator import LostMetadata
 from tests.simulation.object_storage.backed_up import (

@@ -10,7 +10,7 @@ from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.kraft.metadata import restore
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.requests import DeleteTopics
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.cluster.security.authorization.secured import BOOTSTRAP
 from tests.simulation.brokers import TOPIC
 from tests.simulation.object_storage.backed_up import (

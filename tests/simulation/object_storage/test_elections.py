@@ -10,9 +10,9 @@ from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.cluster.services.fetch import FetchClient, FetchPosition, Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
 from ottla.records.stream import decode_batches
+from ottla.simulator.cluster import until
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.producers.errors import ConcurrentTransactionsError
 from tests.simulation.brokers import TOPIC

@@ -12,9 +12,9 @@ from ottla.cluster.object_storage.keys import TAIL, ObjectName
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.common.clock import wall_ms
 from ottla.kraft.metadata import requests as q
-from ottla.lab.object_store import SimObjectStores
-from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
+from ottla.simulator.cluster import until
+from ottla.simulator.object_store import SimObjectStores
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import (
     LIMIT_S,

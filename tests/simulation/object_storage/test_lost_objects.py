@@ -11,8 +11,8 @@ from ottla.cluster.object_storage.leaders.uploads import Uploader
 from ottla.kraft.metadata.errors import ResourceNotFoundError
 from ottla.kraft.metadata.remote_changes import LOSSES_MAX
 from ottla.kraft.metadata.requests import DeleteTopics
-from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import (
     COMPACTED,

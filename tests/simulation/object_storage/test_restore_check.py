@@ -9,8 +9,8 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.storage import restores
 from ottla.cluster.object_storage.backups import restore_points
 from ottla.cluster.object_storage.backups.catalog import Catalog
-from ottla.lab.invariants.backups import BackupInvariants
 from ottla.object_store.store import DamagedObjectError, ObjectStoreError
+from ottla.simulator.invariants.backups import BackupInvariants
 from tests.simulation.brokers import connect_clients
 from tests.simulation.object_storage.backed_up import URL, BackedUpCluster, backed_up_cluster
 

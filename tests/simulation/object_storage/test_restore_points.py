@@ -11,7 +11,7 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata import acls
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S, TIERED, URL, backed_up_cluster, restored
 from tests.simulation.topic_cluster import numbered

@@ -6,10 +6,10 @@ from random import Random
 import pytest
 
 from ottla.cluster.object_storage.leaders import uploads
-from ottla.lab.object_store import SimObjectStores
-from ottla.lab.sim_cluster import until
 from ottla.object_store.limited_store import THROTTLED_MAX_S, LimitedStore
 from ottla.object_store.store import ObjectStoreError
+from ottla.simulator.cluster import until
+from ottla.simulator.object_store import SimObjectStores
 from tests.simulation.object_storage.backed_up import URL, BackedUpCluster, backed_up_cluster, restored
 from tests.simulation.topic_cluster import numbered
 

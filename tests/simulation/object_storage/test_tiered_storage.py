@@ -13,9 +13,9 @@ from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.subscriptions import FetchSubscriptions
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.requests import ElectLeaders
-from ottla.lab.object_store import SimObjectStores
-from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
+from ottla.simulator.cluster import until
+from ottla.simulator.object_store import SimObjectStores
 from ottla.storage.errors import OffsetOutOfRangeError
 from tests.simulation.brokers import TOPIC, leader_id, until_in_sync
 from tests.simulation.object_storage.backed_up import (

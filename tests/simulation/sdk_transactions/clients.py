@@ -9,9 +9,9 @@ from typing import Any
 from ottla import Admin, Consumer, OffsetSpec, Producer, TopicPartition
 from ottla.client.channels import CHANNELS
 from ottla.cluster.coordination.placement import partition_for
-from ottla.lab.loop import simulate
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import SimCluster
+from ottla.simulator.loop import simulate
 
 SOURCE, TARGET = TopicPartition("source", 0), TopicPartition("target", 0)
 LIMIT_S = 300.0

@@ -11,8 +11,8 @@ from ottla.client.coordinator_link import CoordinatorLink
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.kraft.metadata.acls import Operation, ResourceKind
-from ottla.lab.sim_channels import CLIENT
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.channels import CLIENT
+from ottla.simulator.cluster import SimCluster, until
 from ottla.v1 import common_pb2, groups_pb2
 from tests.cluster.security.authorization.secured import deny
 from tests.simulation.sdk_transactions.clients import (

@@ -18,11 +18,11 @@ from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ConfigsAltered
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
-from ottla.lab.object_store import SimObjectStores
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import until
+from ottla.simulator.object_store import SimObjectStores
 from ottla.wire.messages import alter_share_group_offsets as altering
 from ottla.wire.messages import describe_share_group_offsets as describing
 from ottla.wire.messages import share_acknowledge, share_fetch

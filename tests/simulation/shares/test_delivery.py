@@ -21,8 +21,8 @@ from ottla.kraft.metadata.requests import (
     UpdateMetadataLevel,
 )
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
-from ottla.lab.object_store import SimObjectStores
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
+from ottla.simulator.object_store import SimObjectStores
 from tests.simulation.brokers import TOPIC
 from tests.simulation.object_storage.backed_up import COMPACTED, TIERED
 from tests.simulation.shares.clients import ACCEPT, REJECT, RELEASE, RENEW, RawShareConsumer, share_cluster

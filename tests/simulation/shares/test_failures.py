@@ -27,9 +27,9 @@ from ottla.kraft import recovery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from ottla.kraft.store import RaftStore
-from ottla.lab.object_store import SimObjectStores
-from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
+from ottla.simulator.cluster import until
+from ottla.simulator.object_store import SimObjectStores
 from tests.simulation.brokers import TOPIC
 from tests.simulation.object_storage.backed_up import TIERED, back_up_during
 from tests.simulation.shares.clients import ACCEPT, GROUP, RELEASE, RawShareConsumer, ShareCluster, share_cluster

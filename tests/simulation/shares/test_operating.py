@@ -35,7 +35,7 @@ from ottla.cluster.services.shares import leader
 from ottla.cluster.shares.errors import UnknownSharePartitionError
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from ottla.v1 import admin_pb2, groups_pb2, messaging_pb2, messaging_pb2_grpc
 from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from tests.simulation.brokers import TOPIC

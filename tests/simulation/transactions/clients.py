@@ -7,10 +7,10 @@ from typing import Any
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
-from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
 from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC, create_topic, settled, until_in_sync
 from tests.simulation.topic_cluster import TopicCluster, retried
 from tests.support.callers import ANYBODY

@@ -14,9 +14,9 @@ from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
 from ottla.cluster.transactions import coordinator
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import until
 from ottla.v1 import log_pb2, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC

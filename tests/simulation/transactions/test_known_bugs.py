@@ -16,8 +16,8 @@ from ottla.cluster.services.transactions.markers import MarkersWritten, MarkerWr
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import DeleteTopics, UpdateMetadataLevel
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.sim_cluster import until
 from ottla.records.stream import decode_batches
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC, create_topic
 from tests.simulation.transactions.clients import LIMIT_S, PARTITIONS, RawProducer, transaction_cluster
 from tests.support.callers import ANYBODY

@@ -26,8 +26,8 @@ from ottla.cluster.services.transactions.open_transactions import OpenTransactio
 from ottla.cluster.transactions.errors import ProducerFencedError
 from ottla.console_worker.messages.labeled_records import LABELS, labeled_records
 from ottla.kraft.metadata.acls import Operation, ResourceKind
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import until
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import until
 from tests.cluster.security.authorization.secured import BOOTSTRAP, EVERYTHING, allow, secured_node
 from tests.simulation.brokers import TOPIC
 from tests.simulation.transactions.clients import RawProducer, TransactionCluster, transaction_cluster

@@ -7,12 +7,12 @@ from unittest.mock import AsyncMock, Mock, patch
 from ottla.app.sdk import SdkClock
 from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit, InFlightRecords
 from ottla.cluster.messaging.consumers.record_memory import GroupConsumer, RecordMemory
-from ottla.lab.loop import simulate
 from ottla.records.record import Record
 from ottla.retries.core.key_scheduler import HandlerLimits
 from ottla.retries.core.policy import Retry
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher, DispatchSettings
+from ottla.simulator.loop import simulate
 from ottla.testing.memory_cluster import MemoryCluster
 
 PORTION = 300

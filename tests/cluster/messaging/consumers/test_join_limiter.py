@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from ottla.cluster.messaging.consumers.join_limiter import MAX_CONCURRENT_JOINS, MAX_HOLD_S, JoinLimiter
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 async def passing(join_limiter: JoinLimiter, seconds: float, done: list[float]) -> None:

@@ -14,7 +14,7 @@ from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetR
 from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.common.callbacks import Callbacks
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 
 
 class OutOfRangeError(OttlaError):

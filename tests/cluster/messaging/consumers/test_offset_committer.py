@@ -10,7 +10,7 @@ import pytest
 
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.errors import ErrorCode
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time

@@ -12,7 +12,7 @@ from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
 from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatResponse
 from tests.support.callers import ANYBODY
 

@@ -21,7 +21,7 @@ from ottla.errors import ErrorCode
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.producers.request_ids import id_of
 from tests.cluster.replication.replicas import flush, lead, replica

@@ -20,7 +20,7 @@ from ottla.cluster.messaging.publishing.rounds import (
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
 
 COMMIT_S = 0.005

@@ -25,7 +25,7 @@ from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import AlteredConfig, AlteredUser, ConfigsAltered, ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterConfigs, AlterUserScramCredentials, ConfigChange
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, OFFSETS_TOPIC
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from tests.cluster.security.authentication.logins_lab import LinesInMemory
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock

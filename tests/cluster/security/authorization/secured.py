@@ -24,8 +24,8 @@ from ottla.kraft.metadata.acls import (
     ResourcePattern,
 )
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.sim_channels import SimChannels
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.simulator.channels import SimChannels
+from ottla.simulator.cluster import SimCluster, until
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
 from ottla.wire.messages.offset_commit import (
     OffsetCommitRequest,

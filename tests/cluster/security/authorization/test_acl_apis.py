@@ -15,7 +15,7 @@ from ottla.kraft.metadata.acls import ANY, MATCH, Operation
 from ottla.kraft.metadata.client_quotas import USER, entity
 from ottla.kraft.metadata.requests import AlterClientQuotas, QuotaAlteration
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.v1 import admin_pb2, log_pb2, messaging_pb2
 from ottla.wire.messages import alter_user_scram_credentials as scram
 from ottla.wire.messages.create_acls import AclCreation, CreateAclsRequest

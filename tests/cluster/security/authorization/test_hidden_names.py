@@ -10,7 +10,7 @@ from ottla.cluster.node.node import kafka_services
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import Operation
-from ottla.lab.loop import simulate
+from ottla.simulator.loop import simulate
 from ottla.v1 import admin_pb2, groups_pb2
 from ottla.wire.codec import decode
 from ottla.wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest

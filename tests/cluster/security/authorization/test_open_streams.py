@@ -12,7 +12,7 @@ from ottla.client.security.acl_roles import handler_acls, producer_acls
 from ottla.cluster.security.caller import ANONYMOUS, THIS_BROKER
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import AclFields, Operation, ResourceKind
-from ottla.lab.sim_cluster import until
+from ottla.simulator.cluster import until
 from ottla.v1 import groups_pb2, log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.cluster.security.authorization.secured import (

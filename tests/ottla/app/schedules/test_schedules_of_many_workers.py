@@ -11,8 +11,8 @@ import pytest
 
 from ottla.app.app import App
 from ottla.app.schedule_executor import RETAINED_RUNS
-from ottla.lab.loop import simulate
 from ottla.retries.core.policy import Retry
+from ottla.simulator.loop import simulate
 from tests.ottla.app.harness import Harness, LoopClock, Process
 from tests.support.seeds import seeds
 

@@ -10,18 +10,23 @@ from ottla.cluster.replication.partition import Partition
 from ottla.common.concurrency import run_until_first_ends
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.invariants.backups import BackupInvariants
-from ottla.lab.invariants.compaction import CompactionInvariant
-from ottla.lab.invariants.groups import ClassicGroupInvariant, OffsetInvariant, OffsetReplayInvariant, check_groups
-from ottla.lab.invariants.leases import lease_problems
-from ottla.lab.invariants.metadata import check_image
-from ottla.lab.invariants.raft import RaftInvariants
-from ottla.lab.invariants.raft_leader import RaftLeaderInvariants
-from ottla.lab.invariants.recovery import RecoveryInvariants
-from ottla.lab.invariants.replicas import ReplicaInvariants
-from ottla.lab.invariants.storage import check_failed_syncs, metadata_log_problems
-from ottla.lab.invariants.transactions import TransactionInvariants
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
+from ottla.simulator.invariants.backups import BackupInvariants
+from ottla.simulator.invariants.compaction import CompactionInvariant
+from ottla.simulator.invariants.groups import (
+    ClassicGroupInvariant,
+    OffsetInvariant,
+    OffsetReplayInvariant,
+    check_groups,
+)
+from ottla.simulator.invariants.leases import lease_problems
+from ottla.simulator.invariants.metadata import check_image
+from ottla.simulator.invariants.raft import RaftInvariants
+from ottla.simulator.invariants.raft_leader import RaftLeaderInvariants
+from ottla.simulator.invariants.recovery import RecoveryInvariants
+from ottla.simulator.invariants.replicas import ReplicaInvariants
+from ottla.simulator.invariants.storage import check_failed_syncs, metadata_log_problems
+from ottla.simulator.invariants.transactions import TransactionInvariants
 
 SWEEP_S = 0.5
 """Everything is also checked at this interval, which finds brokers that have started."""

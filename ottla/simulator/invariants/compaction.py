@@ -5,11 +5,11 @@ from contextlib import suppress
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import OttlaError
-from ottla.lab.invariants.replicas import ReplicaInvariants
-from ottla.lab.invariants.transactions import read_whole_log
 from ottla.records.batch import iter_headers
 from ottla.records.stream import decode_batches, end_offset
 from ottla.records.transactions import AbortedBatches
+from ottla.simulator.invariants.replicas import ReplicaInvariants
+from ottla.simulator.invariants.transactions import read_whole_log
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.partition_log import PartitionLog
 

@@ -11,7 +11,7 @@ from ottla.common.clock import wall_ms
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.metadata.records import LastRestorePoint
 from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLog, overlap, without
-from ottla.lab.sim_cluster import SimCluster
+from ottla.simulator.cluster import SimCluster
 
 UNCOMMITTED_MS = 10_000
 

@@ -21,17 +21,17 @@ from ottla.common.clock import wall_ms
 from ottla.common.concurrency import wait_for_futures
 from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.errors import first_error
-from ottla.lab.disk import SimDisk
 from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of
-from ottla.lab.loop import SimLoop
-from ottla.lab.network import SimNetwork, SimPeerNetwork
 from ottla.lab.nodes import Action, ClusterState, FaultUnavailableError, Nodes
-from ottla.lab.object_store import SimObjectStores
 from ottla.lab.pausable_loop import NODE
-from ottla.lab.process_disk import ProcessDisk
-from ottla.lab.sim_kafka import KAFKA, KAFKA_PORT, SimKafkaListener, SimSocket
-from ottla.lab.sim_services import SimCall, SimServices
+from ottla.simulator.disk import SimDisk
+from ottla.simulator.kafka import KAFKA, KAFKA_PORT, SimKafkaListener, SimSocket
+from ottla.simulator.loop import SimLoop
+from ottla.simulator.network import SimNetwork, SimPeerNetwork
+from ottla.simulator.object_store import SimObjectStores
+from ottla.simulator.process_disk import ProcessDisk
+from ottla.simulator.services import SimCall, SimServices
 from ottla.storage.disk import Disk
 
 SHUTDOWN_TIMEOUT_S = 15.0

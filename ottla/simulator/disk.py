@@ -13,8 +13,8 @@ import random
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from ottla.lab.disk_nodes import FileNode, Folder
 from ottla.records.buffer import Buffer
+from ottla.simulator.disk_nodes import FileNode, Folder
 from ottla.storage.disk import DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.work_steps import Steps, run_steps_in_turn

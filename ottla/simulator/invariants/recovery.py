@@ -5,8 +5,8 @@ from contextlib import suppress
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
 from ottla.errors import OttlaError
-from ottla.lab.disk import SimDisk
 from ottla.records.batch import iter_validated
+from ottla.simulator.disk import SimDisk
 from ottla.storage import clean_stop
 
 

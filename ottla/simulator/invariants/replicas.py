@@ -14,9 +14,9 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import EMPTY_IMAGE
-from ottla.lab.invariants.storage import check_storage
-from ottla.lab.sim_cluster import SimCluster
 from ottla.records.batch import iter_headers, iter_validated
+from ottla.simulator.cluster import SimCluster
+from ottla.simulator.invariants.storage import check_storage
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
 

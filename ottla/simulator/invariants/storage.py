@@ -5,7 +5,7 @@ from itertools import pairwise
 
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.store import FOLDER
-from ottla.lab.disk import SimDisk
+from ottla.simulator.disk import SimDisk
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.partition_log import PartitionLog
 

@@ -4,8 +4,8 @@ import errno
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from ottla.lab.disk import SimDisk
 from ottla.records.buffer import Buffer
+from ottla.simulator.disk import SimDisk
 from ottla.storage.disk import Disk, DiskFile, DiskLock
 from ottla.storage.work_steps import Steps
 

@@ -17,9 +17,9 @@ import grpc.aio
 from ottla.client.kafka.connection import BrokerConnection
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.common.concurrency import run_until_first_ends
-from ottla.lab.sim_cluster import SimCluster, SimNode
-from ottla.lab.sim_kafka import SimSocket
-from ottla.lab.sim_services import CallEnd, SimCall
+from ottla.simulator.cluster import SimCluster, SimNode
+from ottla.simulator.kafka import SimSocket
+from ottla.simulator.services import CallEnd, SimCall
 
 CLIENT = 0
 """The node id of the clients' machine in the simulated network: `network.links.cut(CLIENT, 1)`."""
