@@ -19,9 +19,9 @@ from ottla.chaos.scenario_files import parse_scenario, scenario_text
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.common.clock import IS_SIMULATED
 from ottla.common.node_log import JOURNAL
-from ottla.lab.pausable_loop import NODE
 from ottla.simulator.loop import simulate
 from ottla.simulator.object_store import small_objects
+from ottla.test_cluster.pausable_loop import NODE
 
 LOG_LINES_MAX = 100_000
 

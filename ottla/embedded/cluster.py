@@ -10,11 +10,11 @@ from ottla.client.security.client_config import embedded_addresses
 from ottla.common.platforms import can_run_nodes, require_node_support
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
-from ottla.lab.clients import Clients
-from ottla.lab.cluster import Cluster
-from ottla.lab.loop_thread import LoopThread
-from ottla.lab.pausable_loop import PausableLoop
-from ottla.lab.users import ClusterUsers
+from ottla.test_cluster.clients import Clients
+from ottla.test_cluster.cluster import Cluster
+from ottla.test_cluster.loop_thread import LoopThread
+from ottla.test_cluster.pausable_loop import PausableLoop
+from ottla.test_cluster.users import ClusterUsers
 
 # Test modules import this class, and must be collected on Windows, too.
 if can_run_nodes():

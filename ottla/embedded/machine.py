@@ -12,8 +12,8 @@ from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.node.platform import HostPlatform, MountedDisk, raise_open_files_limit
 from ottla.cluster.peers.links import LinkedNetwork, Links
 from ottla.cluster.peers.network import PeerNetwork
-from ottla.lab.interceptor import Interceptions
 from ottla.simulator.disk import SimDisk
+from ottla.test_cluster.interceptor import Interceptions
 
 T = TypeVar("T")
 

@@ -13,7 +13,7 @@ from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
 from ottla.embedded.machine import EmbeddedPlatform
 from ottla.errors import first_error
-from ottla.lab.pausable_loop import NODE
+from ottla.test_cluster.pausable_loop import NODE
 
 
 class Address(NamedTuple):

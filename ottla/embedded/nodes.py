@@ -13,14 +13,14 @@ from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
 from ottla.embedded.machine import EmbeddedPlatform, MemoryDisk
 from ottla.embedded.node import Address, EmbeddedNode
-from ottla.lab.interception import Interception
-from ottla.lab.interceptor import Interceptions
-from ottla.lab.known_state import state_of
-from ottla.lab.nodes import Action, ClusterState, FaultUnavailableError, Nodes, perform_on_all
-from ottla.lab.pausable_loop import PausableLoop
 from ottla.local.layout import HOST, KAFKA_OFFSET, PEER_OFFSET, voters
 from ottla.local.ports import free_base_port
 from ottla.local.security_files import SecurityFiles
+from ottla.test_cluster.interception import Interception
+from ottla.test_cluster.interceptor import Interceptions
+from ottla.test_cluster.known_state import state_of
+from ottla.test_cluster.nodes import Action, ClusterState, FaultUnavailableError, Nodes, perform_on_all
+from ottla.test_cluster.pausable_loop import PausableLoop
 
 START_TIMEOUT_S = 60.0
 QUICK = {

@@ -19,12 +19,12 @@ from ottla.common.clock import real_time
 from ottla.embedded.journal import Journal, LogLine, format_event
 from ottla.embedded.node import Address
 from ottla.embedded.nodes import QUICK
-from ottla.lab.nodes import Action, ClusterState, PartitionInfo, perform_on_all
-from ottla.lab.outside.nodes import OutsideNodes
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.local.processes import ProcessState
+from ottla.test_cluster.nodes import Action, ClusterState, PartitionInfo, perform_on_all
+from ottla.test_cluster.outside.nodes import OutsideNodes
 from ottla.v1.admin_pb2 import GetMetadataRequest, GetMetadataResponse
 from ottla.v1.admin_pb2_grpc import AdminServiceStub
 
@@ -68,7 +68,7 @@ class ProcessJournal(Journal):
 
 
 class ProcessNodes(OutsideNodes):
-    """Implements lab.Nodes. Supports kill and pause, but no other faults."""
+    """Implements test_cluster.nodes.Nodes. Supports kill and pause, but no other faults."""
 
     refusal = "nodes in separate processes support only kill and pause; omit `processes=True` for other faults"
 

@@ -21,10 +21,6 @@ from ottla.common.clock import wall_ms
 from ottla.common.concurrency import wait_for_futures
 from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.errors import first_error
-from ottla.lab.interception import Interception
-from ottla.lab.known_state import state_of
-from ottla.lab.nodes import Action, ClusterState, FaultUnavailableError, Nodes
-from ottla.lab.pausable_loop import NODE
 from ottla.simulator.disk import SimDisk
 from ottla.simulator.kafka import KAFKA, KAFKA_PORT, SimKafkaListener, SimSocket
 from ottla.simulator.loop import SimLoop
@@ -33,6 +29,10 @@ from ottla.simulator.object_store import SimObjectStores
 from ottla.simulator.process_disk import ProcessDisk
 from ottla.simulator.services import SimCall, SimServices
 from ottla.storage.disk import Disk
+from ottla.test_cluster.interception import Interception
+from ottla.test_cluster.known_state import state_of
+from ottla.test_cluster.nodes import Action, ClusterState, FaultUnavailableError, Nodes
+from ottla.test_cluster.pausable_loop import NODE
 
 SHUTDOWN_TIMEOUT_S = 15.0
 KILL_TIMEOUT_S = 1.0

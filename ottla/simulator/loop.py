@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 from ottla.common.clock import IS_SIMULATED
 from ottla.common.interleaving import INTERLEAVING, Interleaving
-from ottla.lab.pausable_loop import PausableCallbacks
+from ottla.test_cluster.pausable_loop import PausableCallbacks
 
 T = TypeVar("T")
 

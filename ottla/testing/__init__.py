@@ -9,7 +9,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    from ottla.lab.cluster import Cluster as Cluster
+    from ottla.test_cluster.cluster import Cluster as Cluster
     from ottla.testing.app import AsyncTestApp as AsyncTestApp
     from ottla.testing.app import TestApp as TestApp
     from ottla.testing.case import OttlaTestCase as OttlaTestCase
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _HOMES = {
     "AsyncTestApp": "ottla.testing.app",
-    "Cluster": "ottla.lab.cluster",
+    "Cluster": "ottla.test_cluster.cluster",
     "OttlaContainer": "ottla.testing.container",
     "OttlaTestCase": "ottla.testing.case",
     "TestApp": "ottla.testing.app",

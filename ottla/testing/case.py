@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from ottla.common.platforms import NODES_NEED_UNIX, can_run_nodes
 from ottla.embedded.cluster import Embedded
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 
 
 class OttlaTestCase(unittest.TestCase):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from ottla.lab.cluster import Cluster
+    from ottla.test_cluster.cluster import Cluster
 
 CLIENTS = pytest.StashKey[list[Any]]()
 

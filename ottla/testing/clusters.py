@@ -11,9 +11,9 @@ import pytest
 from ottla.common.platforms import NODES_NEED_UNIX, can_run_nodes
 from ottla.embedded.journal import Journal
 from ottla.errors import OttlaError
-from ottla.lab.cluster import Cluster
-from ottla.lab.nodes import FaultUnavailableError
-from ottla.lab.outside.cluster import ExternalCluster
+from ottla.test_cluster.cluster import Cluster
+from ottla.test_cluster.nodes import FaultUnavailableError
+from ottla.test_cluster.outside.cluster import ExternalCluster
 from ottla.testing.report import Report
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ import time
 from typing import Any, Self
 
 from ottla.common.durations import Duration, seconds
-from ottla.lab.waiting import TimedOutError
+from ottla.test_cluster.waiting import TimedOutError
 
 try:
     from docker.errors import APIError

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from ottla.lab.cluster import Cluster
+    from ottla.test_cluster.cluster import Cluster
     from ottla.testing.clusters import Clusters
 
 MARK = """\
@@ -153,6 +153,6 @@ def pytest_terminal_summary(terminalreporter: "pytest.TerminalReporter") -> None
 
 def _unavailable(call: pytest.CallInfo[None]) -> str:
     """Return the unsupported fault that ended a test, if any."""
-    lab = sys.modules.get("ottla.lab.nodes")
+    nodes = sys.modules.get("ottla.test_cluster.nodes")
     error = call.excinfo.value if call.excinfo is not None else None
-    return str(error) if lab is not None and isinstance(error, lab.FaultUnavailableError) else ""
+    return str(error) if nodes is not None and isinstance(error, nodes.FaultUnavailableError) else ""

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from ottla.embedded.journal import Journal, LogLine
 from ottla.errors import OttlaError
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 
 LINES_MAX = 50
 TURNING_POINTS = ("test:", "controller is active", "fencing a broker", "serving")

@@ -15,11 +15,11 @@ from ottla.common.durations import Duration, milliseconds
 from ottla.common.wording import counted
 from ottla.dead_letters.open_dead_letters import OpenDeadLetters
 from ottla.errors import OttlaError
-from ottla.lab.loop_thread import LoopThread
-from ottla.lab.waiting import TimedOutError
 from ottla.payloads.encoding import encode, encode_key
 from ottla.retries.core.key_scheduler import NEVER_MS
 from ottla.retries.ports import NewRecord
+from ottla.test_cluster.loop_thread import LoopThread
+from ottla.test_cluster.waiting import TimedOutError
 from ottla.testing.memory_channels import MemoryChannels
 from ottla.testing.memory_cluster import MemoryCluster
 

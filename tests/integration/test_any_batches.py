@@ -27,7 +27,6 @@ from ottla.client.claim_checks.claim_check import has_claim_check
 from ottla.client.stray_logs import StrayLogCopy, restore_stray_logs
 from ottla.common.clock import wall_ms
 from ottla.dead_letters.errors import DeadLetterNotFoundError
-from ottla.lab.waiting import ConditionWait
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.records.batch import iter_headers
@@ -35,6 +34,7 @@ from ottla.records.record import Record
 from ottla.records.stream import decode_batches
 from ottla.retries.core.expiry import expires_at_ms
 from ottla.storage.log_config import HOUR_MS
+from ottla.test_cluster.waiting import ConditionWait
 from ottla.v1 import admin_pb2, log_pb2, log_pb2_grpc, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
 from tests.integration.messaging.grpc_consumer import Stream

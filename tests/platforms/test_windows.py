@@ -12,7 +12,7 @@ from typing import IO
 import pytest
 
 from ottla.common.platforms import NODES_NEED_UNIX
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.platforms.pythons import Python, imitation_of, install_for_wine
 from tests.support.timeouts import LIMIT_S
 

@@ -11,10 +11,10 @@ from ottla.cluster.failover.broker_lease import GRACE_S
 from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL, ACKS_LEADER, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
-from ottla.lab.faults import CutLinks, both_ways
 from ottla.simulator.cluster import SimCluster, until
 from ottla.simulator.loop import simulate
 from ottla.storage.disk_reads import BLOCKING
+from ottla.test_cluster.faults import CutLinks, both_ways
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.simulation.chaos import run_scenario, scheduled
 from tests.simulation.one_partition import batch, new_isr, produce, retain, start

@@ -10,7 +10,7 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
 from ottla.client.fetching.partition_reader import IDLE_CHECK_S, IDLE_S, SILENCE_S
 from ottla.client.producer import Producer
-from ottla.lab.faults import in_sync
+from ottla.test_cluster.faults import in_sync
 from tests.simulation.brokers import TOPIC, connect_clients, leader_id
 from tests.support.small_cluster import small_cluster
 

@@ -41,7 +41,7 @@ from ottla.client.records import TopicPartition
 from ottla.common.concurrency import run_to_their_ends, wait_for_futures
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode
-from ottla.lab.nodes import Action
+from ottla.test_cluster.nodes import Action
 
 FIRST_BURST = 20
 FIRST_RESULT_S = 2.0

@@ -14,8 +14,8 @@ from ottla.chaos.targets.impairments import Impairment, ImpairmentKind
 from ottla.chaos.targets.ports import NetworkTarget
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
-from ottla.lab.faults import both_ways
 from ottla.simulator.invariants.replicas import ALL_REPLICAS
+from ottla.test_cluster.faults import both_ways
 
 EFFECT_POLL_S, EFFECT_POLLS = 0.1, 150
 """A fault that has not affected anything yet is prolonged by up to 15 s."""

@@ -13,7 +13,7 @@ from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
-from ottla.lab.nodes import Action, perform_on_all
+from ottla.test_cluster.nodes import Action, perform_on_all
 
 FAILOVER_POLL_S = 0.02
 

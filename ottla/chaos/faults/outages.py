@@ -5,8 +5,8 @@ from dataclasses import replace
 from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.targets.impairments import Impairment
-from ottla.lab.faults import both_ways
-from ottla.lab.nodes import Action
+from ottla.test_cluster.faults import both_ways
+from ottla.test_cluster.nodes import Action
 
 ELECTION_S = 5.0
 """How long partitions may have no leader after the other nodes serve again."""

@@ -8,7 +8,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.targets.impairments import CLIENTS, Impairment
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.lab.nodes import Action
+from ottla.test_cluster.nodes import Action
 
 RUNNING_SHARE = 0.1
 STALLS_S = (0.09, 0.3)

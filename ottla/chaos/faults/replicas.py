@@ -20,10 +20,10 @@ from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
 from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.kraft.store import FOLDER
-from ottla.lab.nodes import Action
 from ottla.records.batch import HEADER_BYTES, iter_validated
 from ottla.storage import segment_name
 from ottla.storage.batch_scan import SECTOR_BYTES
+from ottla.test_cluster.nodes import Action
 
 POLL_S = 0.5
 FIELDS = {"base offset": (6, 8), "length": (10, 12), "leader epoch": (14, 16), "header": (16, HEADER_BYTES)}

@@ -20,7 +20,7 @@ from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 from ottla.cluster.settings.endpoints import PEER
 from ottla.cluster.settings.loopback import is_loopback
 from ottla.common.concurrency import run_to_their_ends
-from ottla.lab.nodes import Action
+from ottla.test_cluster.nodes import Action
 
 WATCH_EVERY_S = 1.0
 NOT_RUNNING = "start the cluster with `docker compose up -d --wait`"

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.targets import packet_loss
 from ottla.chaos.targets.shell import MESSAGE_MAX, OUTPUT_MAX, ShellResult
-from ottla.lab.nodes import Action
+from ottla.test_cluster.nodes import Action
 
 PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
 ONE_OFF_LABEL = "com.docker.compose.oneoff"

@@ -9,8 +9,8 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.targets.ports import ACTIONS, TargetType
 from ottla.chaos.targets.running import RunningTarget
 from ottla.chaos.targets.shell import run_shell
-from ottla.lab.nodes import Action
 from ottla.local.cluster import LocalCluster
+from ottla.test_cluster.nodes import Action
 
 HOOK_TIMEOUT_S = 120.0
 

@@ -7,7 +7,7 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.shell import ShellResult
 from ottla.client.kafka.client import KafkaSockets
-from ottla.lab.nodes import Action, FaultTarget
+from ottla.test_cluster.nodes import Action, FaultTarget
 
 TargetType = Literal["simulator", "new", "compose", "hooks"]
 """The type "new" is real processes that the test starts; "hooks" is any cluster with a shell command per action."""

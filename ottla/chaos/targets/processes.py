@@ -29,11 +29,11 @@ from ottla.client.kafka.client import KafkaSockets
 from ottla.common.child_process import ChildProcess
 from ottla.common.concurrency import run_uncancelled
 from ottla.common.wording import counted
-from ottla.lab.nodes import Action
 from ottla.local.cluster import STOP_TIMEOUT_S
 from ottla.local.layout import LocalNode, write_configs
 from ottla.local.ports import free_base_port
 from ottla.local.processes import last_lines
+from ottla.test_cluster.nodes import Action
 
 SIGNALS = {"kill": signal.SIGKILL, "stop": signal.SIGTERM, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
 DISK_BYTES = 4 << 30

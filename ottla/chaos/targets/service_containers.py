@@ -13,7 +13,7 @@ from ottla.chaos.targets.ports import LOG_LINES_MAX, ChaosTarget, LogLine
 from ottla.chaos.targets.shell import ShellResult, client_environment, run_shell
 from ottla.common.clock import wall_ms
 from ottla.common.concurrency import run_uncancelled
-from ottla.lab.nodes import Action
+from ottla.test_cluster.nodes import Action
 
 NUMBER_LABEL = "com.docker.compose.container-number"
 RUN_SCRIPT = 'trap exit TERM; echo $$; eval "$1"'

@@ -10,7 +10,7 @@ from ottla.chaos.scenario import AppWorkload
 from ottla.chaos.targets.ports import LINE_MAX, LOG_LINES_MAX, ChaosTarget, LogLine
 from ottla.chaos.targets.shell import ShellResult, client_environment, run_shell, signal_group
 from ottla.common.concurrency import wait_for_futures
-from ottla.lab.nodes import Action
+from ottla.test_cluster.nodes import Action
 
 STOP_TIMEOUT_S = 10.0
 """The time from SIGTERM to SIGKILL, as with `docker stop`."""

@@ -1,4 +1,4 @@
-"""A cluster of real brokers in virtual time, on the simulated network and disks of `ottla.lab`."""
+"""A cluster of real brokers in virtual time, on the simulated network and disks of `ottla.test_cluster`."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -37,13 +37,13 @@ from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
 from ottla.kraft.store import RaftStore
-from ottla.lab.nodes import Action
 from ottla.simulator.channels import SimChannels
 from ottla.simulator.cluster import SimCluster, SimNode, StillRunningError
 from ottla.simulator.invariants.watch import InvariantWatch
 from ottla.storage import log_checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.indexes import active_index
+from ottla.test_cluster.nodes import Action
 
 log = get_logger("simulator")
 

@@ -12,8 +12,8 @@ import pytest
 
 import ottla
 from benchmarks.clusters import KAFKA_POM
-from ottla.lab.cluster import Cluster
 from ottla.local.cluster import LocalCluster
+from ottla.test_cluster.cluster import Cluster
 from tests.compat.clients.programs import BUILD_S, HERE, ROOT, built, fetch, go, java, node, python, with_needs
 
 pytestmark = pytest.mark.level("nightly")

@@ -11,8 +11,8 @@ import grpc
 import pytest
 
 from ottla import Embedded
-from ottla.lab.cluster import Cluster
 from ottla.local.cluster import LocalCluster
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import ottla
-from ottla.lab.waiting import ConditionWait
 from ottla.local.cluster import LocalCluster
+from ottla.test_cluster.waiting import ConditionWait
 from tests.support.timeouts import LIMIT_S
 
 

@@ -13,10 +13,10 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ottla.lab.waiting import ConditionWait
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.sync import Producer
+from ottla.test_cluster.waiting import ConditionWait
 from tests.integration.node_logs import assert_quiet
 from tests.support.timeouts import LIMIT_S, LONG_LEASE
 

@@ -11,10 +11,10 @@ from http.client import HTTPResponse, HTTPSConnection
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ottla.lab.waiting import ConditionWait
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.sync import Admin
+from ottla.test_cluster.waiting import ConditionWait
 from tests.integration.node_logs import assert_quiet
 from tests.support.timeouts import LIMIT_S
 

@@ -17,7 +17,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from ottla.lab.waiting import ConditionWait
+from ottla.test_cluster.waiting import ConditionWait
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from docs.openapi import NODE, WORKER, routes_in
-from ottla.lab.waiting import ConditionWait
+from ottla.test_cluster.waiting import ConditionWait
 from ottla.v1 import admin_pb2 as pb
 from tests.integration.console.route_samples import sample_request
 from tests.integration.console.secure_console import PASSWORD, READ_ONLY_NODE, SecureConsole, running_secure_console

@@ -14,9 +14,9 @@ from playwright.sync_api import expect
 
 from ottla import TopicPartition
 from ottla.errors import OttlaError
-from ottla.lab.waiting import ConditionWait
 from ottla.retries.core import dead_letter_records as dead
 from ottla.sync import Consumer, Producer
+from ottla.test_cluster.waiting import ConditionWait
 from ottla.v1 import admin_pb2 as pb
 from tests.integration.console.secure_console import PASSWORD, SecureConsole, running_secure_console
 from tests.integration.console.tab import ConsoleTab

@@ -20,8 +20,8 @@ from ottla.cluster.security.caller import CALLER_KEY, THIS_BROKER, Caller
 from ottla.cluster.settings.node_config import load
 from ottla.console_worker.forwarding import ForwardingChannels, PeerConnections
 from ottla.console_worker.messages.search_operations import READERS_PER_CALLER_MAX
-from ottla.lab.waiting import ConditionWait
 from ottla.sync import Producer
+from ottla.test_cluster.waiting import ConditionWait
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc
 from tests.integration.console.message_data import stream_events, worker_ids

@@ -7,8 +7,8 @@ import pytest
 
 import ottla
 import ottla.sync
-from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
+from ottla.test_cluster.cluster import Cluster
 
 RECORDS = 200
 DELAY = timedelta(seconds=3)

@@ -6,7 +6,7 @@ from typing import Any
 import grpc
 import pytest
 
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import messaging_pb2_grpc as rpc
 
 

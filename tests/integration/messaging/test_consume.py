@@ -11,8 +11,8 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from grpc_status import rpc_status
 
 import ottla
-from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc as rpc

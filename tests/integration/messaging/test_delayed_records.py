@@ -15,8 +15,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
-from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import messaging_pb2 as pb
 from tests.compat.clients.programs import ROOT
 from tests.support.publishing import places, publish_with_retries, refusal, request

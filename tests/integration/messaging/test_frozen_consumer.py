@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.integration.messaging.grpc_consumer import Stream

@@ -10,9 +10,9 @@ from confluent_kafka import Producer
 
 import ottla
 from ottla.errors import ErrorCode
-from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
 from ottla.storage.log_config import MAX_BATCH_BYTES, MAX_MESSAGE_BYTES
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc as rpc

@@ -13,8 +13,8 @@ import grpc.aio
 import pytest
 
 from ottla import Admin
-from ottla.lab.cluster import Cluster
 from ottla.local.cluster import LocalCluster
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.integration.conftest import running
 from tests.support.publishing import refusal, request

@@ -14,8 +14,8 @@ import pytest
 from ottla.client.records import ConsumerRecord
 from ottla.cluster.listeners.grpc.handlers.messaging import publish as grpc_publish
 from ottla.cluster.peers.network import FRAME_BYTES_MAX
-from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.publishing import AGAIN, places, publish_with_retries, refusal, request

@@ -8,8 +8,8 @@ import grpc
 import pytest
 
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import WAIT_MS_MAX, WAITING_MAX
-from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.pulling import publish, pull, texts

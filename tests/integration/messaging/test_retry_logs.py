@@ -8,8 +8,8 @@ import pytest
 import ottla
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
 from ottla.kraft.metadata.errors import PolicyViolationError
-from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
+from ottla.test_cluster.cluster import Cluster
 from tests.integration.messaging.grpc_consumer import Stream
 from tests.support.pulling import publish, pull, texts
 from tests.support.timeouts import LIMIT_S

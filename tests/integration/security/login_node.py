@@ -14,8 +14,8 @@ from typer.testing import CliRunner
 from ottla import ClientConfig
 from ottla.cli.main.program import app
 from ottla.common.clock import wall_ms
-from ottla.lab.waiting import ConditionWait
 from ottla.local.layout import HTTP_OFFSET
+from ottla.test_cluster.waiting import ConditionWait
 from tests.cluster.security.authentication.provider import AUDIENCE, ISSUER, token, write_key_set
 from tests.integration.security.tls_cluster import TlsCluster, write_toml
 from tests.support.certificates import client_context

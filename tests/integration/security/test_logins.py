@@ -26,7 +26,7 @@ from ottla.client.kafka.login import logged_in
 from ottla.client.security.acl_roles import producer_acls
 from ottla.client.security.client_config import COMMAND_CONFIG
 from ottla.cluster.listeners.grpc.table import SERVICES
-from ottla.lab.outside.cluster import ExternalCluster
+from ottla.test_cluster.outside.cluster import ExternalCluster
 from ottla.v1 import log_pb2, messaging_pb2
 from tests.cluster.security.authentication.logins_lab import basic
 from tests.integration.node_logs import assert_quiet

@@ -15,8 +15,8 @@ from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
-from ottla.lab.cluster import Cluster
 from ottla.retries.core.policy import Exponential, Retry
+from ottla.test_cluster.cluster import Cluster
 from tests.support.timeouts import LIMIT_S
 
 QUICK = Retry(attempts=5, backoff=Exponential("20ms", "200ms"), in_memory=2, in_memory_for="1s")

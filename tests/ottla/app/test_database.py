@@ -5,7 +5,7 @@ from pathlib import Path
 
 from ottla import App, DeadLetter
 from ottla.database import Database, DeadLetterTable
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.support.timeouts import LIMIT_S
 
 

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from ottla import App, DeadLetter, DeadLetters, Exponential, Message, Retry
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.support.seeds import seeds
 from tests.support.timeouts import LIMIT_S
 

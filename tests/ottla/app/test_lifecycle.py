@@ -19,10 +19,10 @@ from ottla.app.handlers.lease import LostPartitionError
 from ottla.app.lifecycle.blocked_loop import BlockedLoop
 from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.client.records import TopicPartition
-from ottla.lab.waiting import ConditionWait
 from ottla.records.record import Record
 from ottla.retries.ports import NewRecord
 from ottla.simulator.loop import simulate
+from ottla.test_cluster.waiting import ConditionWait
 from ottla.testing import TestApp
 from ottla.testing.memory_cluster import MemoryCluster, MemoryMember
 from tests.ottla.app.harness import Harness, Process, SimMember

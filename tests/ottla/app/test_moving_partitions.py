@@ -7,7 +7,7 @@ import pytest
 
 from ottla import App, Message, Producer
 from ottla.client.membership_state import MembershipState
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import groups_pb2 as pb
 from tests.support.timeouts import LIMIT_S
 

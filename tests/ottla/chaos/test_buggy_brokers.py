@@ -47,7 +47,6 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.soft_state import health_judge
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.pausable_loop import NODE
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
 from ottla.retries.core.retry_log_state import RetryLogState
@@ -57,6 +56,7 @@ from ottla.storage.compaction import compactor
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
+from ottla.test_cluster.pausable_loop import NODE
 
 pytestmark = pytest.mark.level("ci")
 

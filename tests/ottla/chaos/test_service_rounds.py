@@ -19,8 +19,8 @@ from ottla.cli.chaos.real_run import confirm_faults
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
-from ottla.lab.nodes import Action
 from ottla.simulator.loop import simulate
+from ottla.test_cluster.nodes import Action
 from tests.ottla.chaos.histories import poll, send
 from tests.ottla.chaos.test_services import Billing
 from tests.support.bad_services import history, result, sent

@@ -21,8 +21,8 @@ from ottla.client.errors import ClientError, UndeliveredError
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
 from ottla.common.concurrency import run_until_first_ends
-from ottla.lab.nodes import Action
 from ottla.simulator.loop import simulate
+from ottla.test_cluster.nodes import Action
 
 pytestmark = pytest.mark.level("ci")
 NIGHTLY = pytest.mark.level("nightly")

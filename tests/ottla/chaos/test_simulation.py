@@ -36,7 +36,7 @@ from ottla.chaos.storage.restores import NO_MORE_BACKUPS
 from ottla.chaos.targets.simulated import SimulatedTarget, _SimulatedAdmin
 from ottla.cli.main.program import app
 from ottla.cluster.replication.partition import Partition
-from ottla.lab.nodes import Action
+from ottla.test_cluster.nodes import Action
 from tests.mutants.seeds import known_seeds
 from tests.support.seeds import seeds
 

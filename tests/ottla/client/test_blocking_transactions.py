@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 
 from ottla import ClientError, sync
 from ottla.cli.main.program import app
-from ottla.lab.waiting import TimedOutError
+from ottla.test_cluster.waiting import TimedOutError
 from ottla.testing import Cluster
 from tests.support.timeouts import LIMIT_S
 

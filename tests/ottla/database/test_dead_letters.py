@@ -14,7 +14,6 @@ from ottla.database import Database, DeadLetterTable
 from ottla.database.copier import Copier
 from ottla.database.errors import DatabaseError
 from ottla.database.tables import dead_letters as table
-from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_index import DeadLetterStatus
 from ottla.retries.core.dead_letter_records import (
@@ -26,6 +25,7 @@ from ottla.retries.core.dead_letter_records import (
     dead_letter_headers,
     decision_headers,
 )
+from ottla.test_cluster.cluster import Cluster
 from tests.ottla.database.postgres import Postgres
 from tests.support.timeouts import LIMIT_S
 

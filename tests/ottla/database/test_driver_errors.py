@@ -8,8 +8,8 @@ from sqlalchemy import Engine, event
 from ottla import App, DeadLetter
 from ottla.database import Database, DeadLetterTable, Outbox
 from ottla.database.outage import repeat_until_cancelled
-from ottla.lab.cluster import Cluster
 from ottla.simulator.loop import simulate
+from ottla.test_cluster.cluster import Cluster
 from tests.support.timeouts import LIMIT_S
 
 

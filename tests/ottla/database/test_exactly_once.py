@@ -12,7 +12,7 @@ from sqlalchemy.orm import Session
 
 from ottla import App, DeadLetter, Exponential, Message, Retry, RetryTopics
 from ottla.database import Database, Inbox, Outbox, relay, waiting
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from ottla.testing import TestApp
 from tests.ottla.database.postgres import Postgres
 from tests.support.timeouts import LIMIT_S

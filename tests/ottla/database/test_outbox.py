@@ -20,9 +20,9 @@ from ottla.client.records import ConsumerRecord
 from ottla.database import Database, Outbox, lease, relay
 from ottla.database.errors import DatabaseError
 from ottla.database.tables import outbox as table
-from ottla.lab.cluster import Cluster
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.message_id import OUTBOX_ID
+from ottla.test_cluster.cluster import Cluster
 from tests.ottla.database.postgres import Postgres
 from tests.support.outbox import add, drain
 from tests.support.timeouts import LIMIT_S

@@ -11,7 +11,7 @@ from sqlalchemy import Engine, select
 from ottla import App, Producer
 from ottla.database import Database, Outbox
 from ottla.database.tables import outbox as table
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.support.outbox import add, drain
 from tests.support.timeouts import LIMIT_S
 

@@ -16,8 +16,8 @@ import pytest
 
 import ottla
 from ottla.embedded.errors import EmbeddedError
-from ottla.lab.cluster import Cluster
-from ottla.lab.loop_thread import EndedError
+from ottla.test_cluster.cluster import Cluster
+from ottla.test_cluster.loop_thread import EndedError
 from tests.support.timeouts import LIMIT_S
 
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 import ottla
-from ottla.lab.cluster import Cluster, UnknownPartitionError
-from ottla.lab.nodes import FaultUnavailableError
-from ottla.lab.waiting import TimedOutError
+from ottla.test_cluster.cluster import Cluster, UnknownPartitionError
+from ottla.test_cluster.nodes import FaultUnavailableError
+from ottla.test_cluster.waiting import TimedOutError
 from tests.support.timeouts import LIMIT_S
 
 

@@ -14,7 +14,7 @@ from kafka.errors import OffsetOutOfRangeError
 
 import ottla
 from ottla.errors import ErrorCode
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.support.timeouts import LIMIT_S
 
 

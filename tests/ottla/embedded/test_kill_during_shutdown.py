@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from ottla.embedded.nodes import EmbeddedNodes
-from ottla.lab.pausable_loop import PausableLoop
 from ottla.simulator.cluster import until
+from ottla.test_cluster.pausable_loop import PausableLoop
 from tests.support.timeouts import LIMIT_S
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 import ottla
-from ottla.lab.cluster import Cluster
-from ottla.lab.nodes import FaultUnavailableError
+from ottla.test_cluster.cluster import Cluster
+from ottla.test_cluster.nodes import FaultUnavailableError
 
 
 @pytest.mark.ottla(processes=True)

@@ -17,7 +17,7 @@ from ottla import App, Message
 from ottla.client.errors import NoBrokerError, OtherClusterError
 from ottla.common.clock import real_time
 from ottla.database import Database, Outbox
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from ottla.testing import TestApp, running_apps
 from ottla.testing.memory_channels import NotSimulatedError
 

@@ -12,7 +12,7 @@ from freezegun import configure, freeze_time
 
 from ottla import App, Exponential, Message, Retry
 from ottla.common.clock import RealTimeLoop
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from ottla.testing import TestApp
 from tests.support.timeouts import LIMIT_S
 

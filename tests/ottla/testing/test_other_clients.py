@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.compat.clients.programs import EVERYTHING, FAILOVER, built, python, run, with_needs
 from tests.support.client_cluster import FRAMEWORKS, IN_HERE
 

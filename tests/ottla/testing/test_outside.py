@@ -11,10 +11,10 @@ import ottla
 from benchmarks.clusters import KAFKA_POM, kafka_cluster
 from ottla.client.group_description import PartitionDescription
 from ottla.client.records import ConsumerRecord
-from ottla.lab.cluster import Cluster
-from ottla.lab.nodes import FaultUnavailableError
-from ottla.lab.outside.cluster import ExternalCluster
-from ottla.lab.outside.groups import Groups
+from ottla.test_cluster.cluster import Cluster
+from ottla.test_cluster.nodes import FaultUnavailableError
+from ottla.test_cluster.outside.cluster import ExternalCluster
+from ottla.test_cluster.outside.groups import Groups
 from tests.compat.clients.programs import java
 
 pytestmark = pytest.mark.level("nightly")

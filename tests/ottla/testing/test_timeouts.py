@@ -6,8 +6,8 @@ from unittest.mock import Mock
 import pytest
 
 from ottla.common.durations import DurationError
-from ottla.lab.cluster import Cluster
-from ottla.lab.waiting import TimedOutError
+from ottla.test_cluster.cluster import Cluster
+from ottla.test_cluster.waiting import TimedOutError
 from ottla.testing import OttlaContainer
 from tests.support.timeouts import LIMIT_S
 

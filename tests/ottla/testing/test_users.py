@@ -6,7 +6,7 @@ import pytest
 
 import ottla
 import ottla.sync
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -10,9 +10,9 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.messaging.consumers import consumer_registry
 from ottla.cluster.settings import memory_shares
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.faults import CutLinks, both_ways
 from ottla.simulator.cluster import until
 from ottla.simulator.loop import simulate
+from ottla.test_cluster.faults import CutLinks, both_ways
 from tests.simulation.brokers import create_topic, equal_logs
 from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.groups import create_offsets_topic

@@ -17,7 +17,7 @@ from ottla.cluster.security.authorization.acl_rules import IMPLIED_BY
 from ottla.cluster.security.authorization.requirements import REQUIRED, TRANSACTIONAL_ID
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import CLUSTER_NAME, Acl, Operation, ResourceKind
-from ottla.lab.refusals import request_of
+from ottla.test_cluster.refusals import request_of
 from ottla.v1 import common_pb2
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.schema import KafkaMessage

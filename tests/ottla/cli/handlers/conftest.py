@@ -12,7 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from ottla.cli.main.program import app
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla, Ran
 from tests.support.timeouts import LIMIT_S
 

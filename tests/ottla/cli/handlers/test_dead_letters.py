@@ -11,8 +11,8 @@ import pytest
 
 from ottla.app.app import App
 from ottla.cli.handlers.dead_letters_output import shown
-from ottla.lab.cluster import Cluster
 from ottla.retries.core.policy import Retry
+from ottla.test_cluster.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla
 from tests.support.timeouts import LIMIT_S
 

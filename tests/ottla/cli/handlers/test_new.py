@@ -10,7 +10,7 @@ import pytest
 
 from ottla import App
 from ottla.common.durations import seconds
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla
 from tests.ottla.cli.handlers.conftest import Service
 from tests.support.timeouts import LIMIT_S

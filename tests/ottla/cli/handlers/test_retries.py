@@ -8,8 +8,8 @@ from asyncio.subprocess import PIPE
 import pytest
 
 from ottla.app.app import App
-from ottla.lab.cluster import Cluster
 from ottla.retries.core.policy import Exponential, Retry
+from ottla.test_cluster.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla
 from tests.support.timeouts import LIMIT_S
 

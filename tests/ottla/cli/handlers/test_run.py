@@ -8,7 +8,7 @@ import urllib.request
 
 import pytest
 
-from ottla.lab.cluster import Cluster
+from ottla.test_cluster.cluster import Cluster
 from tests.ottla.cli.handlers.conftest import Service
 from tests.support.timeouts import LIMIT_S
 

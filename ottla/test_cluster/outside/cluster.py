@@ -13,13 +13,13 @@ from ottla.client.kafka.client import KafkaClient
 from ottla.client.kafka.listeners import address_of, grpc_address
 from ottla.client.kafka.login import logged_in
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.cluster import Cluster
-from ottla.lab.loop_thread import LoopThread
-from ottla.lab.outside.nodes import OutsideNodes
+from ottla.test_cluster.cluster import Cluster
+from ottla.test_cluster.loop_thread import LoopThread
+from ottla.test_cluster.outside.nodes import OutsideNodes
 from ottla.wire.messages.metadata import MetadataResponseBroker
 
 if TYPE_CHECKING:
-    from ottla.lab.outside.topics import OutsideTopics
+    from ottla.test_cluster.outside.topics import OutsideTopics
 
 NAME_BYTES = 3
 
@@ -71,7 +71,7 @@ class ExternalCluster:
     async def _begin(self, thread: LoopThread) -> Cluster:
         try:
             # Only external clusters need confluent-kafka.
-            from ottla.lab.outside.topics import OutsideTopics
+            from ottla.test_cluster.outside.topics import OutsideTopics
         except ImportError as error:
             raise MissingKafkaClientError(
                 f"an external cluster needs confluent-kafka: pip install 'ottla[testing]' ({error})"

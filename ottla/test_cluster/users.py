@@ -13,9 +13,9 @@ from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.user_login import UserLogin
 from ottla.common.secret import Secret
 from ottla.errors import OttlaError
-from ottla.lab.loop_thread import LoopThread
-from ottla.lab.nodes import Nodes
-from ottla.lab.waiting import TimedOutError
+from ottla.test_cluster.loop_thread import LoopThread
+from ottla.test_cluster.nodes import Nodes
+from ottla.test_cluster.waiting import TimedOutError
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1.admin_pb2_grpc import AdminServiceStub
 

@@ -5,8 +5,8 @@ import random
 import pytest
 
 from ottla.errors import ErrorCode
-from ottla.lab.interception import NOT_INTERCEPTABLE
-from ottla.lab.refusals import refusal, request_of, without_topics
+from ottla.test_cluster.interception import NOT_INTERCEPTABLE
+from ottla.test_cluster.refusals import refusal, request_of, without_topics
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic

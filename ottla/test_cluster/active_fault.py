@@ -4,9 +4,9 @@ import warnings
 from types import TracebackType
 from typing import Generic, TypeVar
 
-from ottla.lab.faults import Fault
-from ottla.lab.loop_thread import LoopThread
-from ottla.lab.nodes import Nodes
+from ottla.test_cluster.faults import Fault
+from ottla.test_cluster.loop_thread import LoopThread
+from ottla.test_cluster.nodes import Nodes
 
 F = TypeVar("F", bound=Fault)
 

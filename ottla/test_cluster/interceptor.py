@@ -9,9 +9,9 @@ from ottla.cluster.listeners.kafka.request import Client, RequestT, ResponseSlot
 from ottla.cluster.listeners.kafka.responders import IdlePollResponder, ProduceResponder, RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.errors import ErrorCode
-from ottla.lab.interception import Interception
-from ottla.lab.refusals import FETCH_SESSION_ERRORS, refusal, request_of, without_topics
 from ottla.records.buffer import Buffer
+from ottla.test_cluster.interception import Interception
+from ottla.test_cluster.refusals import FETCH_SESSION_ERRORS, refusal, request_of, without_topics
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode
 from ottla.wire.headers import RequestHeader, response_header

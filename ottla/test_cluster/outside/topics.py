@@ -17,11 +17,11 @@ from ottla.client.json_records import JsonRecord
 from ottla.client.kafka.client import REQUEST_TIMEOUT_S, KafkaClient
 from ottla.client.kafka.errors import retry_while_unavailable
 from ottla.client.records import ConsumerRecord, TopicPartition
-from ottla.lab.outside.groups import Groups
-from ottla.lab.outside.nodes import partition_states
-from ottla.lab.outside.partitions import Partitions, completed, refusal
-from ottla.lab.topics import DIAGNOSIS_S
-from ottla.lab.waiting import ConditionWait
+from ottla.test_cluster.outside.groups import Groups
+from ottla.test_cluster.outside.nodes import partition_states
+from ottla.test_cluster.outside.partitions import Partitions, completed, refusal
+from ottla.test_cluster.topics import DIAGNOSIS_S
+from ottla.test_cluster.waiting import ConditionWait
 
 PROPAGATION_TIMEOUT_S = 10.0
 

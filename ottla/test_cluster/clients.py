@@ -16,7 +16,7 @@ from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.errors import ErrorCode
-from ottla.lab.topics import DIAGNOSIS_S, too_few
+from ottla.test_cluster.topics import DIAGNOSIS_S, too_few
 
 POLL_S = 0.1
 

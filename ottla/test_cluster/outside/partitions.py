@@ -17,10 +17,10 @@ from ottla.client.kafka.client import REQUEST_TIMEOUT_S, KafkaClient
 from ottla.client.kafka.errors import broker_error, raise_for_code, retry_while_unavailable
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.errors import ErrorCode
-from ottla.lab.nodes import PartitionInfo
-from ottla.lab.outside.nodes import partition_states
-from ottla.lab.topics import too_few
 from ottla.records.key_partition import partition_for_key
+from ottla.test_cluster.nodes import PartitionInfo
+from ottla.test_cluster.outside.nodes import partition_states
+from ottla.test_cluster.topics import too_few
 
 EARLIEST: OffsetSpec = OffsetSpec.earliest()  # type: ignore[no-untyped-call]
 LATEST: OffsetSpec = OffsetSpec.latest()  # type: ignore[no-untyped-call]

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 
 from ottla.client.records import TopicPartition
 from ottla.cluster.node.broker import Broker
-from ottla.lab.nodes import ClusterState, PartitionInfo
+from ottla.test_cluster.nodes import ClusterState, PartitionInfo
 
 
 def state_of(brokers: Sequence[Broker], full_disks: Collection[int] = ()) -> ClusterState:

@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from ottla.lab.interception import Interception
-from ottla.lab.nodes import Action, ClusterState, Nodes, perform_on_all
-from ottla.lab.waiting import ConditionWait
+from ottla.test_cluster.interception import Interception
+from ottla.test_cluster.nodes import Action, ClusterState, Nodes, perform_on_all
+from ottla.test_cluster.waiting import ConditionWait
 
 MAX_WAIT_S = 60.0
 

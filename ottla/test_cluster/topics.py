@@ -6,7 +6,7 @@ from typing import Protocol
 from ottla.client.group_description import GroupDescription
 from ottla.client.json_records import JsonRecord
 from ottla.client.records import ConsumerRecord, TopicPartition
-from ottla.lab.waiting import TimedOutError
+from ottla.test_cluster.waiting import TimedOutError
 
 DIAGNOSIS_S = 5.0
 """How long a failed test waits for the description of its groups."""

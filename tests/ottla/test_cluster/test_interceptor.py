@@ -3,8 +3,8 @@
 from types import SimpleNamespace
 from typing import Any
 
-from ottla.lab.interception import Interception, Reply
-from ottla.lab.interceptor import Interceptions, Interceptor
+from ottla.test_cluster.interception import Interception, Reply
+from ottla.test_cluster.interceptor import Interceptions, Interceptor
 
 
 def test_a_node_answers_normally_outside_an_interception() -> None:

@@ -18,15 +18,15 @@ from ottla.common.clock import real_time
 from ottla.common.durations import Duration, seconds
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.active_fault import ActiveFault, F
-from ottla.lab.faults import Cut, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow
-from ottla.lab.interception import Interception, Reply
-from ottla.lab.loop_thread import LoopThread
-from ottla.lab.nodes import Nodes, PartitionInfo
-from ottla.lab.topics import TopicClient
-from ottla.lab.users import ClusterUser, ClusterUsers
-from ottla.lab.waiting import ConditionWait, TimedOutError, condition_source
 from ottla.records.key_partition import partition_for_key
+from ottla.test_cluster.active_fault import ActiveFault, F
+from ottla.test_cluster.faults import Cut, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow
+from ottla.test_cluster.interception import Interception, Reply
+from ottla.test_cluster.loop_thread import LoopThread
+from ottla.test_cluster.nodes import Nodes, PartitionInfo
+from ottla.test_cluster.topics import TopicClient
+from ottla.test_cluster.users import ClusterUser, ClusterUsers
+from ottla.test_cluster.waiting import ConditionWait, TimedOutError, condition_source
 
 __tracebackhide__ = True
 """Makes pytest report the line of the test instead of a line in this module."""

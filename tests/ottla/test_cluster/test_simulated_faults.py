@@ -1,13 +1,13 @@
-"""The faults of `ottla/lab/faults.py` happen to simulated clusters as they do to embedded ones, in virtual time."""
+"""The faults of `ottla/test_cluster/faults.py` happen to simulated clusters as they do to embedded ones, in virtual time."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ottla.lab.faults import Cut, Fault, FullDisk, Isolate, Kill, Pause, PowerCut, Slow, in_sync
 from ottla.simulator.cluster import SimCluster
 from ottla.simulator.loop import simulate
+from ottla.test_cluster.faults import Cut, Fault, FullDisk, Isolate, Kill, Pause, PowerCut, Slow, in_sync
 from tests.simulation.brokers import leader_id
 from tests.simulation.one_partition import start
 

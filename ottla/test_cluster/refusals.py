@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from ottla.errors import ErrorCode
-from ottla.lab.interception import spelled
+from ottla.test_cluster.interception import spelled
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.messages.alter_user_scram_credentials import AlterUserScramCredentialsRequest
 from ottla.wire.messages.fetch import FetchResponse

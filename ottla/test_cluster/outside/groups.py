@@ -10,7 +10,7 @@ from confluent_kafka.admin import MemberDescription as KafkaMemberDescription  #
 from ottla.client.group_description import GroupDescription, MemberDescription, PartitionDescription
 from ottla.client.kafka.errors import retry_while_unavailable
 from ottla.client.records import TopicPartition
-from ottla.lab.outside.partitions import EARLIEST, LATEST, Partitions, completed
+from ottla.test_cluster.outside.partitions import EARLIEST, LATEST, Partitions, completed
 
 ATTEMPT_TIMEOUT_S = 3.0
 """How long one attempt may take. While a new cluster has no coordinators yet, librdkafka 2.16 asks for one three times

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple, Protocol
 from ottla.client.records import TopicPartition
 from ottla.common.concurrency import run_to_their_ends
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.interception import Interception
+from ottla.test_cluster.interception import Interception
 
 if TYPE_CHECKING:
     from ottla.cluster.peers.links import Links

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ottla.lab.pausable_loop import NODE, PausableLoop
+from ottla.test_cluster.pausable_loop import NODE, PausableLoop
 from tests.support.timeouts import LIMIT_S
 
 

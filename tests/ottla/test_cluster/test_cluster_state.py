@@ -8,10 +8,10 @@ from ottla.client.kafka.client import KafkaClient
 from ottla.client.records import TopicPartition
 from ottla.embedded.process_nodes import newest_state
 from ottla.kraft.metadata.degradation import HEALTHY
-from ottla.lab.faults import in_sync
-from ottla.lab.known_state import state_of
-from ottla.lab.nodes import ClusterState, PartitionInfo
-from ottla.lab.outside.nodes import OutsideNodes
+from ottla.test_cluster.faults import in_sync
+from ottla.test_cluster.known_state import state_of
+from ottla.test_cluster.nodes import ClusterState, PartitionInfo
+from ottla.test_cluster.outside.nodes import OutsideNodes
 from ottla.v1 import admin_pb2 as pb
 
 WHERE = TopicPartition("t", 0)

@@ -6,8 +6,8 @@ from typing import NoReturn
 
 from ottla.client.kafka.client import KafkaClient
 from ottla.client.records import TopicPartition
-from ottla.lab.interception import Interception
-from ottla.lab.nodes import Action, ClusterState, FaultUnavailableError, Nodes, PartitionInfo
+from ottla.test_cluster.interception import Interception
+from ottla.test_cluster.nodes import Action, ClusterState, FaultUnavailableError, Nodes, PartitionInfo
 from ottla.wire.messages.metadata import MetadataResponse
 
 
