@@ -32,7 +32,7 @@ CORE_TESTS = $(addprefix tests/, integration/test_failover.py integration/test_a
 # The code for Linux is unreachable on other systems.
 MYPY_FOR = $(BIN)/mypy --no-warn-unreachable --platform
 # What runs on Windows.
-CLIENTS = __main__ app bench certificates cli client common.child_process common.fsync common.stop_signals database \
+CLIENTS = __main__ app certificates cli client common.child_process common.fsync common.stop_signals database \
 	dead_letters django object_store payloads retries sync testing topic_files
 # Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
 LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)

@@ -15,7 +15,7 @@ import tempfile
 from pathlib import Path
 from statistics import median
 
-from ottla.bench.failover import failover
+from ottla.cli.bench.failover import failover
 from ottla.client.admin import Admin
 from ottla.client.producer import Producer
 from ottla.local.cluster import LocalCluster

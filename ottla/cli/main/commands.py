@@ -19,7 +19,7 @@ SECTIONS = {
         "chaos": "chaos.commands:app",
         "demo": "demo:demo",
         "simulate": "chaos.commands:simulate",
-        "bench": "bench:app",
+        "bench": "bench.commands:app",
     },
     "Write and run handlers": {
         "new": "handlers.new:new",

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.bench.figures import Latencies, percentile
+from ottla.cli.bench.figures import Latencies, percentile
 
 
 @given(st.lists(st.floats(0, 600)), st.sampled_from([0, 50, 99, 99.9, 100]))

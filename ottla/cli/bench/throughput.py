@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable
 
-from ottla.bench.figures import Latencies, Throughput
+from ottla.cli.bench.figures import Latencies, Throughput
 from ottla.client.batches import Batch, Delivery
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError

@@ -51,7 +51,7 @@ def produce(
     json: common.Json = False,
 ) -> None:
     """Measure how many records per second one producer can write with acks=all."""
-    from ottla.bench.throughput import produce
+    from ottla.cli.bench.throughput import produce
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
         throughput = await produce(
@@ -79,7 +79,7 @@ def consume(
     json: common.Json = False,
 ) -> None:
     """Measure how many records per second one consumer reads. Fills a new topic first."""
-    from ottla.bench.throughput import consume, produce
+    from ottla.cli.bench.throughput import consume, produce
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
         if not topic:
@@ -104,7 +104,7 @@ def latency(
     json: common.Json = False,
 ) -> None:
     """Measure the time until all in-sync replicas have acknowledged a record, at a steady rate."""
-    from ottla.bench import latency
+    from ottla.cli.bench import latency
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
         measure = latency.sdk if sdk else latency.unary
@@ -133,7 +133,7 @@ def failover(
     were lost, duplicated or reordered. Exit code 1 if any were.
     """
     require_node_support()
-    from ottla.bench.failover import failover
+    from ottla.cli.bench.failover import failover
     from ottla.local.cluster import LocalCluster
 
     cluster = common.guarded(lambda: LocalCluster(directory))

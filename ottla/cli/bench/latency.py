@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
-from ottla.bench.figures import Latencies
+from ottla.cli.bench.figures import Latencies
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.producer import Producer
