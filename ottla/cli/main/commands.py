@@ -17,7 +17,7 @@ SECTIONS = {
     "Run nodes": {"local": "local:app", "server": "server:server", "health": "health:health"},
     "Test failures and performance": {
         "chaos": "chaos.commands:app",
-        "demo": "demo:demo",
+        "demo": "demo.commands:demo",
         "simulate": "chaos.commands:simulate",
         "bench": "bench.commands:app",
     },

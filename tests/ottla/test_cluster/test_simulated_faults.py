@@ -1,4 +1,4 @@
-"""The faults of `ottla/test_cluster/faults.py` happen to simulated clusters as they do to embedded ones, in virtual time."""
+"""The faults of a test cluster happen to simulated clusters as they do to embedded ones, in virtual time."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

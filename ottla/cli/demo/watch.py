@@ -5,9 +5,9 @@ import asyncio
 import grpc
 import grpc.aio
 
+from ottla.cli.demo.timeline import Timeline
 from ottla.client.pushback import pushback_s
 from ottla.common.http_proxy import NO_GRPC_PROXY
-from ottla.demo.timeline import Timeline
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2, admin_pb2_grpc
 

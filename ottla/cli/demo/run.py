@@ -14,14 +14,14 @@ from pathlib import Path
 
 from rich.console import Console
 
+from ottla.cli.demo.source import Content, ContentCounter, content_of, records_of
+from ottla.cli.demo.timeline import Timeline
+from ottla.cli.demo.watch import LeaderWatch
 from ottla.client.admin import Admin
 from ottla.client.batches import Delivery
 from ottla.client.consumer import Consumer
 from ottla.client.producer import Producer
 from ottla.common.wording import counted
-from ottla.demo.source import Content, ContentCounter, content_of, records_of
-from ottla.demo.timeline import Timeline
-from ottla.demo.watch import LeaderWatch
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.errors import LocalClusterError

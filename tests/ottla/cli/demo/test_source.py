@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ottla.demo.source import CHUNK_BYTES, content_of, records_of
+from ottla.cli.demo.source import CHUNK_BYTES, content_of, records_of
 
 
 async def _records(file: Path) -> list[bytes]:

@@ -27,8 +27,8 @@ def demo(
     Exit code 0 only if every byte arrived once and in order.
     """
     require_node_support()
+    from ottla.cli.demo.run import default_file, demo
     from ottla.cli.rich_console import Console
-    from ottla.demo.run import default_file, demo
 
     # The demo has its own cluster.
     os.environ.pop(ENVIRONMENT_VARIABLE, None)
