@@ -274,7 +274,7 @@ class BrokerLease:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_end())
             while True:
-                if self._must_register or self._incarnation.must_register_host:
+                if self._must_register:
                     self._must_register = False
                     await self.register_broker()
                 if len(self._heartbeats_in_flight) < MAX_HEARTBEATS_IN_FLIGHT:

@@ -82,14 +82,8 @@ class LogEnds(Struct, frozen=True):
 
     broker_epoch: int
     ends: Sequence[LogEnd | None]
-    """Release 0.1.0 sends and reads only these."""
+    """Repeats the ends in `logs`. Nothing reads it, but release 0.4.0 rejects a reply without it."""
     logs: Sequence[ReplicaLog | None] = ()
-
-    def log_at(self, index: int) -> ReplicaLog | None:
-        """Return the log of the partition that has this index in the request."""
-        if self.logs:
-            return self.logs[index]
-        return None if (end := self.ends[index]) is None else ReplicaLog(end)
 
 
 GET_LOG_ENDS: RpcMethod[GetLogEnds, LogEnds] = RpcMethod("LogEnds", GetLogEnds, LogEnds, TrafficClass.CONTROL)
@@ -284,7 +278,7 @@ def _compared(
         partition.topic_id,
         partition.number,
         partition.registration.partition_epoch,
-        logs={replica: replies[replica].log_at(index) for replica in answered},
+        logs={replica: replies[replica].logs[index] for replica in answered},
         broker_epochs={replica: replies[replica].broker_epoch for replica in answered},
         silent=tuple(replica for replica in partition.replicas if replica in running and replica not in replies),
     )

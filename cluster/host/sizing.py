@@ -7,7 +7,6 @@ from ottla.cluster.errors import ConfigurationError
 from ottla.common.node_ids import NODES_PER_HOST_MAX, host_node_ids
 from ottla.common.wording import counted, named_nodes
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import HOSTS_LEVEL
 
 AUTO_MAX = 8
 """With more nodes, the network is usually the limit."""
@@ -62,12 +61,6 @@ class Resize(NamedTuple):
             )
 
     def _check_added(self, image: MetadataImage, node_id: int) -> None:
-        if image.metadata_level < HOSTS_LEVEL:
-            raise ConfigurationError(
-                f"{self.new_count} nodes on a host need metadata level {HOSTS_LEVEL}, and the cluster has level "
-                f"{image.metadata_level}. Start without --nodes, upgrade all nodes, and run "
-                f"`ottla cluster raise-level {HOSTS_LEVEL}`"
-            )
         broker = image.broker(node_id)
         if broker is not None and broker.host != self.host:
             raise ConfigurationError(

@@ -3,7 +3,6 @@
 import asyncio
 
 from ottla.cluster.membership.lineage import LeftBehindError
-from ottla.cluster.membership.old_releases import refuse_old_brokers
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.peer_service import BrokerPeerService
 from ottla.common.concurrency import run_uncancelled
@@ -87,7 +86,6 @@ class Lifecycle:
             tasks.create_task(self._check_foreign_voters())
             await broker.lease.register_broker()
             await broker.metadata.applied(broker.incarnation.broker_epoch)
-            await refuse_old_brokers(broker.image.brokers.values(), broker.rpc)
             tasks.create_task(broker.lease.run_lease_renewals())
             # The node may be unfenced from now on, and report that it serves while it waits for the disk.
             broker.authorizer.mark_loaded()

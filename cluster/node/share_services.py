@@ -29,7 +29,7 @@ class ShareServices:
         admin, metadata, rpc, settings = broker.admin, broker.metadata, broker.rpc, broker.group_settings
         rng, counters = broker.environment.rng, broker.environment.counters
         limited_log = RateLimitedLogger(get_logger("shares"), LASTING_S)
-        access = ShareAccess(broker.authorizer, admin, limited_log)
+        access = ShareAccess(broker.authorizer)
         topic = CoordinatorTopic(InternalTopic(admin, SHARE_STATE_TOPIC), metadata, broker.leader_liveness)
         self.coordinators = ShareCoordinators(broker.replicas, broker.partitions, topic, admin, rpc, broker.clock, rng)
         self._group_coordinators = broker.coordinators

@@ -56,17 +56,6 @@ class Incarnation:
         """The cluster's metadata level as far as this node knows, which chooses the formats that it writes."""
         return self._metadata.image.metadata_level
 
-    @property
-    def must_register_host(self) -> bool:
-        """Whether this process registered without its host, at a metadata level that has been raised since."""
-        broker = self._metadata.image.broker(self.node_id)
-        return (
-            self.metadata_level >= records.HOSTS_LEVEL
-            and broker is not None
-            and broker.incarnation == self.id
-            and broker.host != self._config.broker_host
-        )
-
     def registration(self) -> RegisterBrokerRequest:
         """Return the broker's registration request for the controller."""
         return RegisterBrokerRequest(

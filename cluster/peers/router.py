@@ -15,7 +15,6 @@ from ottla.cluster.peers.routes import MAX_WANTED, OnwardRoute, Route, Routes
 from ottla.common.clock import Clock
 from ottla.kraft.metadata.degradation import Health
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.records import RELAY_LEVEL, ROUTES_LEVEL
 from ottla.kraft.metadata_cache import Metadata
 
 _wanted = msgspec.msgpack.Decoder(Annotated[list[int], msgspec.Meta(max_length=MAX_WANTED)])
@@ -49,7 +48,7 @@ class Router:
     def find_request_route(self, node_id: int, traffic: TrafficClass) -> Route:
         """Return the nodes that relay requests to a node. All avoid a silent link, and those of clients any bad one."""
         health, image = self._health(), self._metadata.image
-        if traffic is not TrafficClass.CONTROL and health.degradations and image.metadata_level >= RELAY_LEVEL:
+        if traffic is not TrafficClass.CONTROL and health.degradations:
             peers = (peer for peer, broker in image.brokers.items() if not broker.fenced and peer != self._node_id)
             if (relay := health.present().relay(self._node_id, node_id, peers)) is not None:
                 return (relay,)
@@ -76,11 +75,8 @@ class Router:
             self._routes.note_answer(peer.node_id, offers, self._now_ms())
 
     def answer_ping(self, request: bytes) -> bytes:
-        """Return the routes that a ping asks for. Raises InvalidRequestError.
-
-        Only the node that offers a route checks the metadata level: a restarted node may need a route to learn it.
-        """
-        if not request or self._metadata.image.metadata_level < ROUTES_LEVEL:
+        """Return the routes that a ping asks for. Raises InvalidRequestError."""
+        if not request:
             return b""
         try:
             wanted = _wanted.decode(request)

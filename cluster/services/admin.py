@@ -27,7 +27,7 @@ from ottla.kraft.metadata.config_definitions import BROKER_KEYS
 from ottla.kraft.metadata.configs import accepted_without_effect, lowered_values
 from ottla.kraft.metadata.effective_config import broker_value, store_url, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError
-from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL
+from ottla.kraft.metadata.records import CLUSTER
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, URL_KEY
 from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import (
@@ -107,11 +107,10 @@ class AdminService(MetadataView):
         self._authorizer.authorize(caller, STORE_CHANGE, *THE_CLUSTER)
         texts = {change.set.get(URL_KEY, "") for change in changes}
         for url in sorted(set(map(BROKER_KEYS[URL_KEY].parse, texts)) - {"", store_url(self.image)}):
-            if self.image.metadata_level >= OBJECT_STORAGE_LEVEL:
-                try:
-                    await self.check_store(url)
-                except OttlaError as error:
-                    raise InvalidConfigError(f"{URL_KEY}={url} cannot be used: {error}") from error
+            try:
+                await self.check_store(url)
+            except OttlaError as error:
+                raise InvalidConfigError(f"{URL_KEY}={url} cannot be used: {error}") from error
 
     def _authorize_internal_topics(self, caller: Caller, request: ControllerRequest) -> None:
         """Require a right on the cluster, because a right on all topics must not cover the audit log or the offsets."""

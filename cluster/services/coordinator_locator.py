@@ -10,23 +10,9 @@ from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
-from ottla.cluster.services.metadata_view import MetadataView
-from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import TRANSACTIONS_LEVEL
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from ottla.kraft.metadata_cache import Metadata
-
-
-async def require_level(view: MetadataView, needed: int, feature: str) -> None:
-    """Check that the cluster's metadata level has a feature. It may just have been raised.
-
-    Raises UnsupportedMetadataLevelError and CoordinatorNotAvailableError.
-    """
-    if view.image.metadata_level < needed and not await view.catch_up():
-        raise CoordinatorNotAvailableError("this node cannot reach a controller: try again")
-    if (level := view.image.metadata_level) < needed:
-        raise UnsupportedMetadataLevelError.of_feature(feature, needed, level)
 
 
 class CoordinatorTopic:
@@ -113,25 +99,26 @@ class TransactionRequest(Protocol):
 class TransactionCoordinatorLocator:
     """Finds the node that coordinates a transactional id, also as an `RpcTarget`.
 
-    Methods raise UnsupportedMetadataLevelError and CoordinatorNotAvailableError.
+    Methods raise CoordinatorNotAvailableError.
     """
 
     def __init__(self, admin: AdminService, metadata: Metadata, leader_liveness: LeaderLiveness) -> None:
         self._admin = admin
         self._topic = CoordinatorTopic(InternalTopic(admin, TRANSACTIONS_TOPIC), metadata, leader_liveness)
 
-    async def require_level(self) -> None:
-        """Check that the cluster's metadata level has transactions."""
-        await require_level(self._admin, TRANSACTIONS_LEVEL, "transactions")
+    async def wait_for_metadata(self) -> None:
+        """Wait if this node has no metadata yet: it would apply the defaults instead of the cluster's settings."""
+        if not self._admin.image.metadata_level and not await self._admin.catch_up():
+            raise CoordinatorNotAvailableError("this node cannot reach a controller: try again")
 
     async def coordinator(self, transactional_id: str) -> int:
         """Return the id of the coordinator, for a client."""
-        await self.require_level()
+        await self.wait_for_metadata()
         return await self._topic.live_leader(transactional_id)
 
     async def find(self, request: TransactionRequest) -> int:
         """Return the id of the coordinator for a request of this node, or -1."""
-        await self.require_level()
+        await self.wait_for_metadata()
         number = await self._topic.partition_of(request.key)
         return self._topic.leader(self._admin.image, number)
 

@@ -138,7 +138,7 @@ class MetadataView:
 
     def new_topic_configs(self, topic: NewTopic) -> list[EffectiveValue]:
         """Return what `configs` would return after the creation of a topic. Raises InvalidConfigError."""
-        own = normalised(topic_resource(topic.name), topic.configs, self.image.metadata_level)
+        own = normalised(topic_resource(topic.name), topic.configs)
         layers = structs.replace(self.own_settings_layers(), topic=own)
         return describe_topic(with_required_settings(layers, topic.name))
 

@@ -251,7 +251,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         Meta(
             max_length=253,
             description="A name for the machine that the node runs on; not an address. Replicas of a partition are "
-            "placed on different hosts. Empty: the node counts as a host of its own. Needs metadata level 3.",
+            "placed on different hosts. Empty: the node counts as a host of its own.",
         ),
     ] = ""
     broker_heartbeat_interval_ms: Annotated[

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from ottla.kraft.metadata.acls import Acl, check_acl
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.errors import PolicyViolationError
-from ottla.kraft.metadata.records import SECURITY_LEVEL, AccessControlEntry, RemoveAccessControlEntry
+from ottla.kraft.metadata.records import AccessControlEntry, RemoveAccessControlEntry
 from ottla.kraft.metadata.replies import Done
 from ottla.kraft.metadata.requests import CreateAcls, DeleteAcls
 
@@ -19,7 +19,6 @@ ACLS_MAX = 50_000
 
 def create_acls(draft: Draft, request: CreateAcls) -> ControllerResult:
     """Create the ACLs that do not exist yet. Raises InvalidRequestError, PolicyViolationError."""
-    draft.require_level(SECURITY_LEVEL, "ACLs")
     _check_size(request.acls)
     for acl in request.acls:
         check_acl(acl)

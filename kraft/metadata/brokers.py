@@ -5,7 +5,6 @@ from uuid import UUID
 
 import msgspec
 
-from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.common.wording import counted
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import topic_value
@@ -18,7 +17,7 @@ from ottla.kraft.metadata.errors import (
 )
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
 from ottla.kraft.metadata.partition_change import RequestedReplicas
-from ottla.kraft.metadata.records import HOSTS_LEVEL, NIL_ID, BrokerChange, RegisterBroker, UnregisterBroker
+from ottla.kraft.metadata.records import NIL_ID, BrokerChange, RegisterBroker, UnregisterBroker
 from ottla.kraft.metadata.replies import BrokerRegistered, Done, HeartbeatReply, LeadersRebalanced, StopChecked
 from ottla.kraft.metadata.requests import (
     BrokerHeartbeat,
@@ -43,9 +42,6 @@ def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
     InvalidRequestError.
     """
     _check_compatible(draft, request)
-    if draft.image.metadata_level < HOSTS_LEVEL:
-        # An older release would drop the host from its snapshots, and the nodes' images would differ.
-        request = msgspec.structs.replace(request, host="")
     old = draft.delta.broker(request.node_id)
     if old is not None and old.incarnation == request.incarnation:
         _refresh(draft, old, request)
@@ -71,22 +67,12 @@ def _check_compatible(draft: Draft, request: RegisterBrokerRequest) -> None:
             f"the data directory of broker {request.node_id} belongs to cluster {request.cluster_id}, but this is "
             f"cluster {image.cluster_id}: start it with the right quorum voters or with an empty data directory"
         )
-    if request.max_metadata_level <= LEVEL_OF_0_1_0:
-        raise release_too_old(request.node_id)
     level = image.metadata_level
     if not request.min_metadata_level <= level <= request.max_metadata_level:
         raise UnsupportedMetadataLevelError(
             f"broker {request.node_id} supports the metadata levels {request.min_metadata_level} to "
             f"{request.max_metadata_level}, the cluster is at {level}: run a release that supports it"
         )
-
-
-def release_too_old(node_id: int) -> UnsupportedMetadataLevelError:
-    """Return the error for a broker of release 0.1.0, whose replicas of compacted logs could differ from ours."""
-    return UnsupportedMetadataLevelError(
-        f"node {node_id} runs Ottla 0.1.0, which cannot share a cluster with releases after 0.2.0: upgrade all nodes "
-        "to 0.2.0 first"
-    )
 
 
 def _listener_urls(broker: BrokerRegistration) -> str:

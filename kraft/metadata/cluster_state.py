@@ -45,7 +45,7 @@ def _write_cluster_defaults(draft: Draft) -> None:
     initial = {
         key: value for key, value in sorted(draft.static.items()) if key in CLUSTER_ONLY_KEYS and key not in known
     }
-    for key, value in normalised(CLUSTER, initial, draft.delta.metadata_level).items():
+    for key, value in normalised(CLUSTER, initial).items():
         draft.emit(Config(resource_type=CLUSTER.type, name=CLUSTER.name, key=key, value=value))
 
 

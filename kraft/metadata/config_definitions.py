@@ -128,10 +128,9 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             ge=62,
             le=MAX_MESSAGE_BYTES,
             description="The largest accepted record batch, after compression. A larger value than the maximum is "
-            "accepted and described as it was set, but the maximum applies, and the node logs a warning. Below "
-            "metadata level 6, it is described as the maximum. While a node copies a large batch, "
-            "other requests wait: some milliseconds per megabyte. The limit never stops a record from moving to "
-            "retry logs and dead-letter topics.",
+            "accepted and described as it was set, but the maximum applies, and the node logs a warning. While a "
+            "node copies a large batch, other requests wait: some milliseconds per megabyte. The limit never stops a "
+            "record from moving to retry logs and dead-letter topics.",
         ),
     ] = 1_048_588
     message_timestamp_after_max_ms: Annotated[

@@ -16,42 +16,27 @@ from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import check, check_together, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
-from ottla.kraft.metadata.group_config import GROUP_KEYS, SHARE_GROUP_KEYS, check_group
+from ottla.kraft.metadata.group_config import GROUP_KEYS, check_group
 from ottla.kraft.metadata.kafka_settings import is_ignored, is_ignored_for_topics
-from ottla.kraft.metadata.records import (
-    CLUSTER,
-    GIVEN_SIZES_LEVEL,
-    LATEST_METADATA_LEVEL,
-    OBJECT_STORAGE_LEVEL,
-    SHARE_GROUPS_LEVEL,
-    Config,
-    ConfigResource,
-    ResourceType,
-)
+from ottla.kraft.metadata.records import CLUSTER, Config, ConfigResource, ResourceType
 from ottla.kraft.metadata.remote_changes import check_store_is_unused
-from ottla.kraft.metadata.remote_config import BACKUP_KEYS, URL_KEY
+from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.replies import AlteredConfig, ConfigsAltered, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, ControllerRequest, CreateTopics
 
 _ELECTION_KEYS = frozenset([*SAFETY_KEYS, *(TOPIC_SYNONYMS[key] for key in SAFETY_KEYS)])
 
 
-def normalised(
-    resource: ConfigResource, values: Mapping[str, str], level: int = LATEST_METADATA_LEVEL
-) -> dict[str, str]:
-    """Return the values of a topic or broker as they are stored at a metadata level.
+def normalised(resource: ConfigResource, values: Mapping[str, str]) -> dict[str, str]:
+    """Return the values of a topic or broker as they are stored.
 
-    Ignored settings of Kafka are left out. Below GIVEN_SIZES_LEVEL, a size above the maximum becomes the maximum, so
-    that earlier releases can read it. Raises InvalidConfigError naming the key, the value and what is allowed.
+    Ignored settings of Kafka are left out. Raises InvalidConfigError naming the key, the value and what is allowed.
     """
-    stored = {}
-    for key, value in values.items():
-        if not _is_ignored(resource, key, value):
-            definition = check(resource, key, value)
-            stored[key] = (
-                definition.normalised(value) if level >= GIVEN_SIZES_LEVEL else as_text(definition.parse(value))
-            )
-    return stored
+    return {
+        key: check(resource, key, value).normalised(value)
+        for key, value in values.items()
+        if not _is_ignored(resource, key, value)
+    }
 
 
 def _is_ignored(resource: ConfigResource, key: str, value: str) -> bool:
@@ -104,10 +89,6 @@ def _accepted_values(request: ControllerRequest, reply: Reply) -> Iterator[tuple
 def _alter(draft: Draft, change: ConfigChange) -> None:
     resource = change.resource
     _check_resource(draft, resource)
-    if not BACKUP_KEYS.isdisjoint(change.set):
-        draft.require_level(OBJECT_STORAGE_LEVEL, "backups")
-    if resource.type == ResourceType.GROUP and not change.set.keys().isdisjoint(SHARE_GROUP_KEYS):
-        draft.require_level(SHARE_GROUPS_LEVEL, "share groups")
     both = sorted(change.set.keys() & set(change.unset))
     if both:
         raise InvalidConfigError(f"{', '.join(both)} cannot be set and unset in one change")
@@ -129,7 +110,7 @@ def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[
         for key in change.unset:
             if not _is_ignored(resource, key, ""):
                 check(resource, key, None)
-        parsed = normalised(resource, change.set, draft.delta.metadata_level)
+        parsed = normalised(resource, change.set)
         after = {key: value for key, value in old.items() if key not in change.unset} | parsed
         config_layers = draft.config_layers()
         if resource.type == ResourceType.TOPIC:

@@ -12,12 +12,7 @@ from msgspec import Struct
 from ottla.kraft.metadata.degradation import HEALTHY, Health
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.effective_config import ConfigLayers, topic_resource, topic_value
-from ottla.kraft.metadata.errors import (
-    BrokerNotRegisteredError,
-    StaleBrokerEpochError,
-    UnknownTopicError,
-    UnsupportedMetadataLevelError,
-)
+from ottla.kraft.metadata.errors import BrokerNotRegisteredError, StaleBrokerEpochError, UnknownTopicError
 from ottla.kraft.metadata.image import BrokerRegistration, MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.partition_change import NOTHING_REQUESTED, Facts, RequestedReplicas, partition_change
 from ottla.kraft.metadata.records import (
@@ -132,11 +127,6 @@ class Draft:
         for topic_id in self.delta.topic_ids():
             for number, partition in self.delta.partitions_of(topic_id).items():
                 yield topic_id, number, partition
-
-    def require_level(self, level: int, what: str) -> None:
-        """Check that the cluster's level allows certain records. Raises UnsupportedMetadataLevelError."""
-        if self.delta.metadata_level < level:
-            raise UnsupportedMetadataLevelError.of_feature(what, level, self.delta.metadata_level)
 
     def known_broker(self, node_id: int) -> BrokerRegistration:
         """Return the registration of a node id. Raises BrokerNotRegisteredError."""

@@ -24,7 +24,7 @@ from ottla.kraft.metadata.config_engine import INT64_MAX, Definition, as_text, l
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, REFUSED_FOR_TOPICS, refusal_reason
-from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, ConfigResource, ResourceType
+from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType
 from ottla.kraft.metadata.remote_config import TIERED_KEY, URL_KEY
 from ottla.kraft.metadata.remote_log import stays_local
 from ottla.kraft.metadata.topic_names import (
@@ -267,7 +267,7 @@ def _check_tiered(layers: ConfigLayers) -> None:
 
 def store_url(image: MetadataImage) -> str:
     """Return the URL of the cluster's object store, or "" if it has none."""
-    return image.cluster_config.get(URL_KEY, "") if image.metadata_level >= OBJECT_STORAGE_LEVEL else ""
+    return image.cluster_config.get(URL_KEY, "")
 
 
 def ignored_static(image: MetadataImage, static: Mapping[str, str]) -> list[str]:

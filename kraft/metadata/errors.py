@@ -185,14 +185,6 @@ class UnsupportedMetadataLevelError(MetadataError):
 
     code = ErrorCode.UNSUPPORTED_VERSION
 
-    @classmethod
-    def of_feature(cls, what: str, needed: int, level: int) -> "UnsupportedMetadataLevelError":
-        """Return the error for a feature that the cluster's level lacks. `what` is its name, in the plural."""
-        return cls(
-            f"{what} need the metadata level {needed}, the cluster is at {level}: upgrade all nodes, then run "
-            f"`ottla cluster raise-level {needed}`"
-        )
-
 
 class FeatureUpdateFailedError(MetadataError):
     """The metadata level cannot be changed to the requested level."""

@@ -11,7 +11,7 @@ at 2^62 (`storage/producers/request_ids.py`).
 from random import Random
 
 FIRST_IDS = range(2**40, 2**51)
-"""Kafka and Ottla 0.1.0 count from 0, and never get this far."""
+"""A cluster that counts from 0, as Kafka does, never gets this far."""
 JUMPS = range(10**9, 2**42)
 """The shortest jump exceeds what lost controllers can have allocated."""
 

@@ -20,25 +20,8 @@ from ottla.kraft.metadata.errors import UnreadableMetadataError
 from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 
-MIN_METADATA_LEVEL = 1
-SECURITY_LEVEL = 2
-"""The first level with ACLs and SCRAM credentials."""
-TRANSACTIONS_LEVEL = 3
-"""The first level with transactions."""
-HOSTS_LEVEL = 3
-"""The first level at which a registration names the broker's host."""
-OBJECT_STORAGE_LEVEL = 3
-"""The first level with backups and tiered storage."""
-RELAY_LEVEL = 3
-"""All brokers can relay requests past a broken link."""
-SHARE_GROUPS_LEVEL = 4
-"""The first level with share groups."""
-RETRY_LOG_DELETION_LEVEL = 4
-"""All leaders refuse appends to a closed or recreated retry log, so retry logs can be deleted with their groups."""
-ROUTES_LEVEL = 5
-"""All nodes can relay Raft messages and control requests, also along a route of several nodes."""
-GIVEN_SIZES_LEVEL = 6
-"""All nodes cap a stored max.message.bytes or message.max.bytes, so a larger value is stored as it was given."""
+MIN_METADATA_LEVEL = 6
+"""The lowest level of a cluster that this release runs in. Its metadata log may begin at a lower one."""
 SMALL_OFFSETS_SEGMENTS_LEVEL = 7
 """No node creates `__consumer_offsets` with segments of 100 MiB by default, so an existing topic is changed."""
 RECORDS_CLASS_LEVEL = 7
@@ -145,7 +128,7 @@ class RegisterBroker(_Record, frozen=True, tag="register_broker"):
     version: str = ""
     """The broker's release of Ottla, empty if unknown."""
     host: str = ""
-    """Its `broker.host`; empty below HOSTS_LEVEL."""
+    """Its `broker.host`, empty if it has none."""
 
 
 class UnregisterBroker(_Record, frozen=True, tag="unregister_broker"):
@@ -179,7 +162,7 @@ class RemoveTopic(_Record, frozen=True, tag="remove_topic"):
 
 
 class RetryLogClosure(_Record, frozen=True, tag="retry_log_closure"):
-    """A group's coordinator has closed a retry log in order to delete it, or has opened it again. Level 4."""
+    """A group's coordinator has closed a retry log in order to delete it, or has opened it again."""
 
     topic_id: UUID
     version: int
@@ -212,7 +195,7 @@ class PartitionRecord(_Record, frozen=True, tag="partition"):
     """
     elr_epochs: tuple[tuple[int, int], ...] = ()
     """The node id of each ELR member, and the broker epoch in which it left the ISR. A member with another epoch has
-    restarted, and may have lost records without knowing. So does one without an entry: release 0.1.0 writes none.
+    restarted, and may have lost records without knowing. So does one without an entry, as in older records.
     """
 
 
@@ -269,19 +252,19 @@ class UncleanElections(_Record, frozen=True, tag="unclean_elections"):
 
 
 class AccessControlEntry(_Record, frozen=True, tag="access_control_entry"):
-    """An ACL was created. Level 2."""
+    """An ACL was created."""
 
     acl: Acl
 
 
 class RemoveAccessControlEntry(_Record, frozen=True, tag="remove_access_control_entry"):
-    """An ACL was deleted. Level 2."""
+    """An ACL was deleted."""
 
     acl: Acl
 
 
 class UserScramCredential(_Record, frozen=True, tag="user_scram_credential"):
-    """A user's credential for one mechanism was set or replaced. Level 2."""
+    """A user's credential for one mechanism was set or replaced."""
 
     user: str
     mechanism: ScramMechanism
@@ -289,7 +272,7 @@ class UserScramCredential(_Record, frozen=True, tag="user_scram_credential"):
 
 
 class RemoveUserScramCredential(_Record, frozen=True, tag="remove_user_scram_credential"):
-    """A user's credential for one mechanism was deleted. Level 2."""
+    """A user's credential for one mechanism was deleted."""
 
     user: str
     mechanism: ScramMechanism
@@ -297,7 +280,7 @@ class RemoveUserScramCredential(_Record, frozen=True, tag="remove_user_scram_cre
 
 class DecoyKey(_Record, frozen=True, tag="decoy_key"):
     """A random secret from which all nodes derive the same salt for an unknown user, so that a login does not show
-    which users exist. It is written with the cluster's first credential and never changes. Level 2.
+    which users exist. It is written with the cluster's first credential and never changes.
     """
 
     key: bytes
@@ -307,7 +290,7 @@ class DecoyKey(_Record, frozen=True, tag="decoy_key"):
 
 
 class RemoteLogRecord(_Record, frozen=True, tag="remote_log"):
-    """The records of a partition in object stores have changed. Level 3."""
+    """The records of a partition in object stores have changed."""
 
     topic_id: UUID
     partition: int
@@ -315,7 +298,7 @@ class RemoteLogRecord(_Record, frozen=True, tag="remote_log"):
 
 
 class LastRestorePoint(_Record, frozen=True, tag="restore_point"):
-    """A restore point was written to `url`. Level 3."""
+    """A restore point was written to `url`."""
 
     url: str = ""
     time_ms: int = 0
@@ -345,7 +328,7 @@ class LastRestorePoint(_Record, frozen=True, tag="restore_point"):
 
 
 class RestoreState(_Record, frozen=True, tag="restore"):
-    """The cluster is restored from the restore point with this key. Level 3."""
+    """The cluster is restored from the restore point with this key."""
 
     key: str = ""
     completed_ms: int = 0

@@ -8,7 +8,7 @@ from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import store_url, topic_value
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import OBJECT_STORAGE_LEVEL, RemoteLogRecord
+from ottla.kraft.metadata.records import RemoteLogRecord
 from ottla.kraft.metadata.remote_config import TIERED_KEY, URL_KEY
 from ottla.kraft.metadata.remote_log import Loss, LossState, ObjectChain, RemoteLog, RemoteState, overlap, without
 from ottla.kraft.metadata.replies import Done
@@ -25,8 +25,7 @@ LOSSES_MAX = 16
 
 
 def alter_remote_logs(draft: Draft, request: AlterRemoteLogs) -> ControllerResult:
-    """Apply the changes that are not outdated. Raises UnsupportedMetadataLevelError."""
-    draft.require_level(OBJECT_STORAGE_LEVEL, "backups")
+    """Apply the changes that are not outdated."""
     for change in request.changes:
         registration = draft.delta.partition(change.topic_id, change.partition)
         if registration is None:

@@ -55,7 +55,7 @@ class HeartbeatReply(_Reply, frozen=True, tag="heartbeat"):
     stop_obstacle: str = ""
     """What a broker that asks to stop must wait for."""
     health: Health = HEALTHY
-    """It includes `full`, which release 0.1.0 sends and reads instead."""
+    """The degraded brokers and links, including the brokers in `full`."""
 
 
 class StopChecked(_Reply, frozen=True, tag="stop_checked"):

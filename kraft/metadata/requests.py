@@ -92,7 +92,7 @@ class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
     """The broker continues to serve until a reply has no `stop_obstacle`."""
     measurements: Measurements = Measurements()
     is_intact: bool | None = None
-    """None of its replicas waits for a repair. None: release 0.1.0 does not say."""
+    """Whether none of its replicas waits for a repair; None if the heartbeat does not say."""
 
 
 class CheckSafeToStop(_Request, frozen=True, tag="check_safe_to_stop"):
@@ -260,7 +260,7 @@ class LogEnd(NamedTuple):
 
 
 class ReplicaLog(Struct, frozen=True, omit_defaults=True):
-    """What a replica reports about its log for an election. Release 0.1.0 reports only the end."""
+    """What a replica reports about its log for an election."""
 
     end: LogEnd
     start_offset: int = 0

@@ -45,7 +45,6 @@ def restore_metadata(draft: Draft, request: RestoreMetadata, voters: Collection[
 
     Raises InvalidRequestError, TopicExistsError, and the errors of creating a topic.
     """
-    draft.require_level(r.OBJECT_STORAGE_LEVEL, "restores")
     # A voter that has not registered yet never lowers a replication factor.
     hosts = draft.image.hosts().count({*voters, *draft.image.brokers})
     if request.topic:

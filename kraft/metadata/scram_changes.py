@@ -12,7 +12,7 @@ from ottla.kraft.metadata.errors import (
     ResourceNotFoundError,
     UnacceptableCredentialError,
 )
-from ottla.kraft.metadata.records import SECURITY_LEVEL, DecoyKey, RemoveUserScramCredential, UserScramCredential
+from ottla.kraft.metadata.records import DecoyKey, RemoveUserScramCredential, UserScramCredential
 from ottla.kraft.metadata.replies import AlteredUser, ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterUserScramCredentials, ScramChange
 from ottla.kraft.metadata.scram import ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential
@@ -27,10 +27,8 @@ DECOY_KEY_BYTES = 32
 def alter_credentials(draft: Draft, request: AlterUserScramCredentials, secrets: random.Random) -> ControllerResult:
     """Change credentials; the changes of each user succeed or fail together.
 
-    The cluster's first credential comes with the decoy key, which `secrets` provides. Raises
-    UnsupportedMetadataLevelError, PolicyViolationError.
+    The cluster's first credential comes with the decoy key, which `secrets` provides. Raises PolicyViolationError.
     """
-    draft.require_level(SECURITY_LEVEL, "SCRAM credentials")
     if len(request.changes) > CHANGES_PER_REQUEST:
         raise PolicyViolationError(
             f"a request with {len(request.changes)} credentials; the maximum is {CHANGES_PER_REQUEST}: split it"

@@ -23,7 +23,7 @@ from ottla.kraft.metadata.errors import (
     TopicExistsError,
     UnknownTopicError,
 )
-from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL, Config, RemoveTopic, RetryLogClosure, Topic
+from ottla.kraft.metadata.records import Config, RemoveTopic, RetryLogClosure, Topic
 from ottla.kraft.metadata.replies import CreatedTopic, DeletedTopic, Done, TopicsCreated, TopicsDeleted
 from ottla.kraft.metadata.requests import (
     CloseRetryLog,
@@ -58,7 +58,7 @@ def create_topics(draft: Draft, request: CreateTopics, voters: Collection[int]) 
 def _create(draft: Draft, new: NewTopic, voters: Collection[int]) -> CreatedTopic:
     """Validate everything, then emit the records: a refused topic leaves no record behind."""
     resource = topic_resource(new.name)
-    configs: Mapping[str, str] = normalised(resource, new.configs, draft.delta.metadata_level)
+    configs: Mapping[str, str] = normalised(resource, new.configs)
     check_together(structs.replace(draft.config_layers(), topic=configs))
     replicas = _replicas(draft, new, voters)
     topic_id = draft.new_uuid()
@@ -128,7 +128,6 @@ def delete_topics(draft: Draft, request: DeleteTopics) -> ControllerResult:
 
 def close_retry_log(draft: Draft, request: CloseRetryLog) -> ControllerResult:
     """Close a retry log, or open it again. Raises UnknownTopicError, FencedLeaderEpochError."""
-    draft.require_level(RETRY_LOG_DELETION_LEVEL, "the deletion of retry logs")
     _check_retry_log_request(draft, request)
     closed_by = request.coordinator if request.is_closed else None
     draft.emit(RetryLogClosure(topic_id=request.topic_id, version=request.closure_version + 1, closed_by=closed_by))

@@ -145,7 +145,7 @@ def _patterns_for(kind: ResourceKind, name: str) -> Iterator[ResourcePattern]:
 
 
 def _has_same_effect(key: str, old: str | None, new: str) -> bool:
-    """A cluster at a low metadata level describes a size above the maximum as the maximum."""
+    """A size above the maximum may be stored as the maximum, if it was set before the cluster reached level 6."""
     return old == new or (key == SIZE_KEY and old == str(TOPIC_KEYS[key].parse(new)))
 
 

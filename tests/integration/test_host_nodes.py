@@ -136,8 +136,6 @@ def test_killed_nodes_and_killed_parents_lose_nothing(tmp_path: Path) -> None:
 def test_a_refused_start_gives_one_error_and_stores_nothing(hosts: ForkedHosts, tmp_path: Path) -> None:
     hosts.start(1, "--nodes 0")
     assert hosts.error(1).startswith("node 1 cannot start: --nodes is '0'")
-    hosts.start(1, "--nodes 2 --set initial.metadata.level=2")
-    assert hosts.error(1).startswith("node 1 cannot start: 2 nodes on a host need metadata level 3")
     assert not (tmp_path / "node1/nodes").exists()
 
 

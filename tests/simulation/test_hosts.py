@@ -13,8 +13,8 @@ from ottla.client.cluster_check import check_cluster
 from ottla.client.consumer import Consumer
 from ottla.client.maintenance.reassignment_plan import plan_rebalance
 from ottla.client.producer import Producer
+from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.kraft.metadata.records import HOSTS_LEVEL
 from ottla.simulator.cluster import SimCluster, SimNode, until
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
 from tests.support.seeds import seeds
@@ -107,17 +107,20 @@ async def test_hosts_that_are_told_to_stop_at_once_restart_in_turn(seed: int) ->
         await restarts
 
 
-async def test_raising_the_level_reveals_shared_hosts_and_a_rebalance_separates_them() -> None:
+async def test_a_check_warns_of_replicas_on_one_host_and_a_rebalance_separates_them() -> None:
     cluster = HostsCluster(1)
-    cluster.settings["initial_metadata_level"] = HOSTS_LEVEL - 1
 
     def hosts() -> set[int]:
         return {broker.image.hosts().count(cluster.ids) for broker in cluster.brokers()}
 
     async with under_load(cluster) as admin:
+        # Node 4 gets a replica beside node 1 before it names its host.
+        (broker,) = (broker for broker in cluster.brokers() if broker.node_id == 4)
+        registration = broker.incarnation.registration()
+        await broker.admin.change(THIS_BROKER, msgspec.structs.replace(registration, host=""), None)
+        await until(lambda: hosts() == {4}, LIMIT_S, "a node without a host")
         assert await execute_rebalance(admin, {(TOPIC, 0): [1, 4, 2]}, None) == []
-        assert hosts() == {6}
-        await admin.update_metadata_level(HOSTS_LEVEL)
+        await broker.admin.change(THIS_BROKER, registration, None)
         await until(lambda: hosts() == {3}, LIMIT_S, "the hosts")
         finding = await check_cluster(cluster.bootstrap)
         assert finding.problems == []

@@ -9,11 +9,9 @@ import pytest
 
 from ottla.client.cluster_check import check_cluster
 from ottla.cluster.peers.routes import Route
-from ottla.kraft.metadata.records import ROUTES_LEVEL
-from ottla.kraft.metadata.requests import UpdateMetadataLevel
 from ottla.simulator.cluster import until
 from tests.simulation.brokers import controller_id
-from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.simulation.replicated_topic import ReplicatedTopic
 from tests.simulation.test_degraded_brokers import RECOVERY_S, Cluster, running
 
 pytestmark = pytest.mark.virtual_time
@@ -88,12 +86,3 @@ async def test_a_node_that_returns_from_a_pause_has_no_broken_links() -> None:
         cluster.resume(ids[1])
         await asyncio.sleep(4.0)
         assert (len(cluster.partition().isr), cluster.degradations(), routes(cluster)) == (3, set(), set())
-
-
-async def test_nothing_is_routed_until_the_metadata_level_is_raised() -> None:
-    async with replicated_topic((1, 2, 3), initial_metadata_level=ROUTES_LEVEL - 1) as cluster:
-        cluster.split(*(node_id for node_id in cluster.ids if node_id != controller_id(cluster)))
-        await asyncio.sleep(5.0)
-        assert not routes(cluster)
-        await cluster.change(UpdateMetadataLevel(level=ROUTES_LEVEL))
-        await until(lambda: routes(cluster), 2.0, "a route")

@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, SHARE_GROUPS_LEVEL, TRANSACTIONS_LEVEL
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
 from ottla.wire.messages.api_versions import FinalizedFeatureKey, SupportedFeatureKey
 
 GROUP_VERSION = 1
@@ -33,7 +33,7 @@ def features(image: MetadataImage, api_version: int) -> Features:
     level = image.metadata_level
     supported: tuple[SupportedFeatureKey, ...] = (
         SupportedFeatureKey(name="group.version", max_version=GROUP_VERSION),
-        SupportedFeatureKey(name="metadata.version", min_version=1, max_version=LATEST_METADATA_LEVEL),
+        SupportedFeatureKey(name="metadata.version", min_version=MIN_METADATA_LEVEL, max_version=LATEST_METADATA_LEVEL),
         SupportedFeatureKey(name="share.version", max_version=SHARE_VERSION),
         SupportedFeatureKey(name="transaction.version", max_version=TRANSACTION_VERSION),
     )
@@ -42,11 +42,12 @@ def features(image: MetadataImage, api_version: int) -> Features:
     if not level:
         # There is no metadata from a controller yet.
         return Features(supported, -1, ())
-    levels = {"group.version": GROUP_VERSION, "metadata.version": level}
-    if level >= TRANSACTIONS_LEVEL:
-        levels["transaction.version"] = TRANSACTION_VERSION
-    if level >= SHARE_GROUPS_LEVEL:
-        levels["share.version"] = SHARE_VERSION
+    levels = {
+        "group.version": GROUP_VERSION,
+        "metadata.version": level,
+        "transaction.version": TRANSACTION_VERSION,
+        "share.version": SHARE_VERSION,
+    }
     finalized = tuple(
         FinalizedFeatureKey(name=name, max_version_level=version, min_version_level=version)
         for name, version in levels.items()

@@ -28,8 +28,6 @@ _REPLACEMENTS = {
     (ApiKey.TXN_OFFSET_COMMIT, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS): (2, ErrorCode.COORDINATOR_NOT_AVAILABLE),
     (ApiKey.TXN_OFFSET_COMMIT, ErrorCode.GROUP_ID_NOT_FOUND): (NEVER, ErrorCode.ILLEGAL_GENERATION),
     (ApiKey.TXN_OFFSET_COMMIT, ErrorCode.STALE_MEMBER_EPOCH): (NEVER, ErrorCode.ILLEGAL_GENERATION),
-    # The metadata level is too low. With this code, Java and librdkafka both give up and show the broker's message.
-    (ApiKey.FIND_COORDINATOR, ErrorCode.UNSUPPORTED_VERSION): (NEVER, ErrorCode.CLUSTER_AUTHORIZATION_FAILED),
 }
 
 

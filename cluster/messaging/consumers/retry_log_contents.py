@@ -2,7 +2,6 @@
 
 from enum import StrEnum
 
-from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL
 from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core import retry_log_records
@@ -18,7 +17,6 @@ class KeepReason(StrEnum):
     NEVER_USED = "no member has written to it, so it may belong to somebody else"
     UNREADABLE = "it or the dead letters cannot be read now; it is checked again later"
     NOT_CHECKED = "it is being checked, and is deleted if nothing waits in it"
-    LOW_LEVEL = f"retry logs are deleted from the metadata level {RETRY_LOG_DELETION_LEVEL} on"
     RESTORING = "the cluster is being restored; it is checked again later"
     DEAD_LETTERS = "dead letters always stay"
     NO_RETRY_LOG = "only retry logs are deleted with their group"

@@ -30,7 +30,7 @@ from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
-from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL, CoordinatorEpoch
+from ottla.kraft.metadata.records import CoordinatorEpoch
 from ottla.kraft.metadata.requests import CloseRetryLog, DeleteRetryLog
 from ottla.retries import topic_names
 
@@ -184,8 +184,6 @@ class RetryLogDeleter:
     async def _delete(self, group: str, topic: TopicImage, known: _KnownLog) -> KeepReason | None:
         """Delete one log, or return why it stays. Raises OttlaError and TimeoutError."""
         image = self._admin.image
-        if image.metadata_level < RETRY_LOG_DELETION_LEVEL:
-            return KeepReason.LOW_LEVEL
         if image.restore.key and not image.restore.is_complete:
             return KeepReason.RESTORING
         # The log is read first, so that one that stays is not closed.

@@ -11,9 +11,8 @@ from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.records import SECURITY_LEVEL
 from ottla.kraft.metadata.replies import ScramCredentialsAltered
-from ottla.kraft.metadata.requests import AlterUserScramCredentials, UpdateMetadataLevel
+from ottla.kraft.metadata.requests import AlterUserScramCredentials
 
 log = get_logger("security")
 
@@ -40,7 +39,6 @@ async def create_first_admin(config: NodeConfig, admin: AdminService) -> None:
     logged_reason = ""
     while not admin.image.decoy_key:
         try:
-            await raise_level_for_security(admin)
             reply = await admin.change(THIS_BROKER, AlterUserScramCredentials(changes=changes, only_first=True), None)
         except OttlaError as error:
             if str(error) != logged_reason:
@@ -54,15 +52,6 @@ async def create_first_admin(config: NodeConfig, admin: AdminService) -> None:
             if user.refusal is not None:
                 raise ConfigurationError(f"first.admin.name: {user.refusal.message}")
             log.info("first administrator created", user=user.user)
-
-
-async def raise_level_for_security(admin: AdminService) -> None:
-    """Raise an older cluster to the first metadata level with users and ACLs. Raises OttlaError while a node does not
-    support it. An operator could not do this, because the command needs a login.
-    """
-    if admin.image.metadata_level < SECURITY_LEVEL:
-        await admin.change(THIS_BROKER, UpdateMetadataLevel(level=SECURITY_LEVEL), None)
-        log.warning("metadata level raised, because logins need it", metadata_level=SECURITY_LEVEL)
 
 
 def _password(config: NodeConfig) -> str:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import msgspec
 
-from ottla.cluster.node.access.first_admin import raise_level_for_security
 from ottla.cluster.node.access.recovery_socket import (
     CHANGE_S,
     FOLDER,
@@ -108,7 +107,6 @@ class RecoveryServer:
             AuditEvent.of_caller(AuditKind.RECOVERY, OPERATOR, operation=operation, resource=resource)
         )
         try:
-            await raise_level_for_security(self._admin)
             return await change()
         except OttlaError as error:
             return RecoveryResult(error=str(error))

@@ -93,7 +93,7 @@ class ShareFetchService:
 
     async def acknowledge(self, caller: Caller, request: ShareRequest) -> dict[SessionPartition, OttlaError | None]:
         """Apply acknowledgements, and return when they are stored. The final epoch then closes the session."""
-        await self._access.check_member(caller, "ShareAcknowledge", request.group_id, request.member_id)
+        self._access.check_member(caller, "ShareAcknowledge", request.group_id, request.member_id)
         session = self.sessions.find(request.group_id, request.member_id, request.session_epoch)
         self.sessions.advance(session, (), ())
         self._bind(session, request)
@@ -110,7 +110,7 @@ class ShareFetchService:
         reservation: Reservation,
     ) -> ShareFetched:
         """Apply acknowledgements, acquire records, and return when both are stored, usually with one write."""
-        await self._access.check_member(caller, "ShareFetch", request.group_id, request.member_id)
+        self._access.check_member(caller, "ShareFetch", request.group_id, request.member_id)
         acknowledging = [partition for partition, batches in request.acknowledgements.items() if batches]
         if request.session_epoch == INITIAL_EPOCH:
             if acknowledging:

@@ -64,7 +64,7 @@ class ShareGroupService:
         self, caller: Caller, request: ShareGroupHeartbeatRequest, client: MemberClient
     ) -> ShareGroupHeartbeatResponse:
         """Process a heartbeat. If the member's topics have new partitions, their start offsets are stored first."""
-        await self._access.check_member(caller, "ShareGroupHeartbeat", request.group_id, request.member_id)
+        self._access.check_member(caller, "ShareGroupHeartbeat", request.group_id, request.member_id)
         rights = self.rights(caller, "ShareGroupHeartbeat")
         if (error := await rights.first_denial(TOPIC, request.subscribed_topic_names or ())) is not None:
             raise error
@@ -117,7 +117,7 @@ class ShareGroupService:
 
     async def describe(self, caller: Caller, group_id: str) -> ShareGroupState:
         """Return a group, if the caller may describe all topics of its members. Raises GroupIdNotFoundError."""
-        await self._access.check_administrator(caller, "ShareGroupDescribe", group_id)
+        self._access.check_administrator(caller, "ShareGroupDescribe", group_id)
         state = self._committed(group_id)
         if not state.epoch:
             raise GroupIdNotFoundError(f"there is no share group {group_id}")
@@ -129,7 +129,7 @@ class ShareGroupService:
         self, caller: Caller, group_id: str, partitions: Iterable[OffsetPartition] | None
     ) -> dict[OffsetPartition, SharePartitionOffsets | OttlaError]:
         """Return the start offset and lag in these partitions, or in all that the group has and the caller may see."""
-        await self._access.check_administrator(caller, "DescribeShareGroupOffsets", group_id)
+        self._access.check_administrator(caller, "DescribeShareGroupOffsets", group_id)
         rights, existing = self.rights(caller, "DescribeShareGroupOffsets"), self._metadata.image.topics_by_id
         topics = {key: topic for key, topic in self._committed(group_id).topics.items() if key in existing}
         keys = {
@@ -152,7 +152,7 @@ class ShareGroupService:
         self, caller: Caller, group_id: str, offsets: Mapping[OffsetPartition, int]
     ) -> dict[OffsetPartition, OttlaError | None]:
         """Set the start offsets of an empty group, which is created if necessary. Raises NonEmptyGroupError."""
-        await self._access.check_administrator(caller, "AlterShareGroupOffsets", group_id)
+        self._access.check_administrator(caller, "AlterShareGroupOffsets", group_id)
         rights = self.rights(caller, "AlterShareGroupOffsets")
         errors: dict[OffsetPartition, OttlaError | None] = dict.fromkeys(offsets)
         known, yield_budget = {}, YieldBudget()
@@ -178,7 +178,7 @@ class ShareGroupService:
 
     async def delete_offsets(self, caller: Caller, group_id: str, names: Sequence[str]) -> dict[str, OttlaError | None]:
         """Delete the states of a group without members in some topics. Raises NonEmptyGroupError."""
-        await self._access.check_administrator(caller, "DeleteShareGroupOffsets", group_id)
+        self._access.check_administrator(caller, "DeleteShareGroupOffsets", group_id)
         rights, state = self.rights(caller, "DeleteShareGroupOffsets"), self._committed(group_id)
         errors: dict[str, OttlaError | None] = dict.fromkeys(names)
         known, yield_budget = {}, YieldBudget()

@@ -37,8 +37,8 @@ VERIFY_S = 1.0
 class TransactionService:
     """Serves the requests of transactional producers and of operators.
 
-    Methods raise AuthorizationError, InvalidRequestError, UnsupportedMetadataLevelError, and the errors of the
-    coordinator. Except for `coordinator` and `transaction`, they need this node to be the coordinator.
+    Methods raise AuthorizationError, InvalidRequestError, and the errors of the coordinator. Except for `coordinator`
+    and `transaction`, they need this node to be the coordinator.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class TransactionService:
     ) -> ProducerIdAndEpoch:
         """Fence earlier producers with this id, abort their transaction, and return the new producer id and epoch."""
         self._check_id(caller, "InitProducerId", transactional_id)
-        await self._location.require_level()
+        await self._location.wait_for_metadata()
         limit_ms = broker_value(self._metadata_view.own_settings_layers(), "transaction.max.timeout.ms")
         if not 0 < timeout_ms <= limit_ms:
             raise InvalidTransactionTimeoutError(

@@ -45,10 +45,6 @@ class Controller:
         self.asking = 0
         self.asked_at_once = 0
 
-    @property
-    def must_register_host(self) -> bool:
-        return False
-
     def registration(self) -> RegisterBrokerRequest:
         """Return the broker's registration request, as Incarnation does."""
         return RegisterBrokerRequest(

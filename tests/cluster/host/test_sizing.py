@@ -50,16 +50,9 @@ def test_only_nodes_without_replicas_are_removed() -> None:
         Resize(1, "a", 3, 1).check(lab.image)
 
 
-def test_growth_needs_the_metadata_level() -> None:
-    image = Lab(1).image
-    Resize(1, "a", 1, 2).check(replace(image, metadata_level=3))
-    with pytest.raises(ConfigurationError, match="raise-level 3"):
-        Resize(1, "a", 1, 2).check(replace(image, metadata_level=2))
-
-
 def test_a_host_takes_back_its_own_ids_after_a_lost_disk_but_none_of_another_host() -> None:
     image = Lab(1).image
-    image = replace(image, metadata_level=3, brokers={102: replace(image.brokers[1], node_id=102, host="a")})
+    image = replace(image, brokers={102: replace(image.brokers[1], node_id=102, host="a")})
     Resize(1, "a", 1, 2).check(image)
     with pytest.raises(ConfigurationError, match="node 102 to the host b, but a node of another host"):
         Resize(1, "b", 1, 2).check(image)

@@ -86,7 +86,7 @@ class ListenerUnderTest:
         return MetadataImage(
             topics_by_name=topics,
             topics_by_id={each.topic_id: each for each in topics.values()},
-            metadata_level=1,
+            metadata_level=6,
             offset=IMAGE_OFFSET,
         )
 
@@ -218,7 +218,9 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
     assert found.epoch == IMAGE_OFFSET
     assert {each.name: each.max_version_level for each in found.finalized} == {
         "group.version": 1,
-        "metadata.version": 1,
+        "metadata.version": 6,
+        "share.version": 1,
+        "transaction.version": 2,
     }
     assert {each.name for each in found.supported} == {
         "group.version",
@@ -232,8 +234,8 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
 
 def test_old_clients_get_no_supported_feature_that_begins_at_level_zero() -> None:
     announced = features(ListenerUnderTest().image, 3)
-    assert [(feature.name, feature.min_version) for feature in announced.supported] == [("metadata.version", 1)]
-    assert {feature.name for feature in announced.finalized} == {"group.version", "metadata.version"}
+    assert [(feature.name, feature.min_version) for feature in announced.supported] == [("metadata.version", 6)]
+    assert announced.finalized == features(ListenerUnderTest().image, 4).finalized
 
 
 async def test_members_get_only_expected_errors_while_groups_load() -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock, patch
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,13 +13,11 @@ from ottla.cluster.settings.node_config import load
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.replies import ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterUserScramCredentials
-from ottla.simulator.cluster import SimCluster
-from ottla.simulator.loop import simulate
 
 
 def test_the_node_asks_until_the_cluster_has_had_a_user(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(first_admin, "RETRY_S", 0)
-    admin, asked = Mock(image=MetadataImage(metadata_level=2)), []
+    admin, asked = Mock(image=MetadataImage()), []
 
     async def change(_caller: object, request: AlterUserScramCredentials, _time: object) -> ScramCredentialsAltered:
         asked.append((request.only_first, {each.user for each in request.changes}))
@@ -43,20 +41,5 @@ def test_an_unusable_password_file_is_refused_without_its_name(content: bytes | 
         (tmp_path / "canary").write_bytes(content)
     config = load(None, {}, [f"first.admin.password.location={tmp_path / 'canary'}"])
     with pytest.raises(ConfigurationError, match=r"first\.admin\.password\.location") as raised:
-        asyncio.run(first_admin.create_first_admin(config, Mock(image=MetadataImage(metadata_level=2))))
+        asyncio.run(first_admin.create_first_admin(config, Mock(image=MetadataImage())))
     assert "canary" not in str(raised.value)
-
-
-def test_a_cluster_at_level_1_gets_the_level_that_its_first_user_needs() -> None:
-    async def run() -> None:
-        cluster = SimCluster(1, 1, initial_metadata_level=1)
-        await cluster.start(1)
-        (broker,) = cluster.brokers()
-        assert broker.image.metadata_level == 1
-        async with asyncio.timeout(60):
-            await first_admin.create_first_admin(load(None, {}, ["first.admin.password=secret"]), broker.admin)
-        assert broker.image.scram_credentials
-        await cluster.stop()
-
-    with patch.object(first_admin, "run_in_cpu_thread", AsyncMock(side_effect=lambda work: work())):
-        simulate(run())

@@ -1,7 +1,7 @@
-"""The offsets topic follows the node's settings and the available brokers."""
+"""The offsets topic follows the node's settings and the available brokers. A node without metadata waits for it."""
 
 from collections.abc import Callable, Iterable
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -9,11 +9,11 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.admin import AdminService
-from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator, TransactionCoordinatorLocator
 from ottla.cluster.services.internal_topic import InternalTopic
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.kraft.metadata.effective_config import REQUIRED_SETTINGS, topic_resource
-from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata.replies import Reply, TopicsCreated
 from ottla.kraft.metadata.requests import ControllerRequest
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC
@@ -102,3 +102,10 @@ def test_the_offsets_topic_has_one_replica_per_host() -> None:
 
 def test_a_broker_that_never_comes_stops_no_group() -> None:
     assert made(Lab(2, static=STATIC), comes_at=0) == (7, 2, "12345")
+
+
+async def test_a_node_without_metadata_waits_for_it_before_it_looks_for_a_coordinator() -> None:
+    admin = Mock(image=EMPTY_IMAGE, catch_up=AsyncMock(return_value=False))
+    locator = TransactionCoordinatorLocator(admin, admin, Mock())
+    with pytest.raises(CoordinatorNotAvailableError, match="cannot reach a controller"):
+        await locator.coordinator("shop")

@@ -1,13 +1,7 @@
 """kafka-dump-log on the records of Ottla's share groups, and the error of a cluster that has none yet."""
 
-import asyncio
-import random
-from pathlib import Path
-
 import pytest
 
-from ottla.local.cluster import LocalCluster
-from ottla.local.ports import free_base_port
 from tests.compat.share import ACCEPT, REJECT, RELEASE, ShareGroup, ShareSession
 from tests.compat.target import Target
 from tests.compat.tools.test_transactions import output, target, tools
@@ -37,14 +31,3 @@ def test_kafka_dump_log_decodes_members_and_states(tools: list[str], target: Tar
     members = dump("__consumer_offsets", "--offsets-decoder")
     assert f'"clientId":"oracle","clientHost":"/127.0.0.1","subscribedTopicNames":["{group.topic}"]' in members
     assert f'"topicName":"{group.topic}","partitions":[0,1]' in members
-
-
-def test_below_metadata_level_4_the_error_names_raise_level(tools: list[str], tmp_path: Path) -> None:
-    base_port, settings = free_base_port(1, random.Random()), {"initial.metadata.level": "3"}
-    old = LocalCluster.init(tmp_path / "cluster", nodes=1, base_port=base_port, settings=settings)
-    try:
-        asyncio.run(old.up())
-        line = f"consumer.ConsoleShareConsumer --topic jobs --timeout-ms 20000 --bootstrap-server {old.nodes[0].kafka}"
-        assert "ottla cluster raise-level 4" in output(tools, line)
-    finally:
-        old.down()

@@ -1,19 +1,14 @@
 """kafka-transactions and kafka-dump-log on Ottla's transactions, and the error of a cluster that has none yet."""
 
-import asyncio
-import random
 import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
-import confluent_kafka
 import pytest
 
 from benchmarks.clusters import KAFKA_POM
-from ottla.local.cluster import LocalCluster
-from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import java
 from tests.compat.group import Group
 from tests.compat.target import Target
@@ -93,17 +88,3 @@ def test_kafka_dump_log_decodes_states_and_markers(tools: list[str], target: Tar
     assert f'"topic":"{topic}","partitionIds":[0]' in records
     assert set(re.findall(r"endTxnMarker: (\w+)", dump(topic, "--deep-iteration"))) == {"ABORT", "COMMIT"}
     assert "endTxnMarker: COMMIT" in dump("__consumer_offsets", "--offsets-decoder")
-
-
-def test_below_metadata_level_3_the_error_names_raise_level(tools: list[str], tmp_path: Path) -> None:
-    base_port, settings = free_base_port(1, random.Random()), {"initial.metadata.level": "2"}
-    old = LocalCluster.init(tmp_path / "cluster", nodes=1, base_port=base_port, settings=settings)
-    try:
-        asyncio.run(old.up())
-        bootstrap = old.nodes[0].kafka
-        assert "ottla cluster raise-level 3" in output(tools, f"{PRODUCE} --bootstrap-server {bootstrap}", fails=True)
-        producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "transactional.id": "shop"})
-        with pytest.raises(confluent_kafka.KafkaException, match="ottla cluster raise-level 3"):
-            producer.init_transactions(LIMIT_S)
-    finally:
-        old.down()

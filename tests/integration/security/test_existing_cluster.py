@@ -1,4 +1,4 @@
-"""A cluster of an older release gets logins and ACLs, as docs/guides/authentication.md describes it."""
+"""An existing cluster gets logins and ACLs, as docs/guides/authentication.md describes it."""
 
 import asyncio
 import subprocess
@@ -16,17 +16,17 @@ from tests.support.timeouts import LIMIT_S
 pytestmark = pytest.mark.level("nightly")
 
 
-def test_logins_are_enabled_on_a_cluster_at_metadata_level_1(tmp_path: Path) -> None:
+def test_logins_are_enabled_on_an_existing_cluster(tmp_path: Path) -> None:
     node = LoginNode(tmp_path)
     secured = node.node.settings()
     plain = {key: secured[key] for key in ("node.id", "controller.quorum.voters", "listeners", "log.dir")}
-    write_toml(node.node.config, plain | {"initial.metadata.level": 1})
-    with subprocess.Popen([sys.executable, "-m", "ottla", "server", "--config", node.node.config]) as older:
+    write_toml(node.node.config, plain)
+    with subprocess.Popen([sys.executable, "-m", "ottla", "server", "--config", node.node.config]) as without_logins:
         try:
             command(node, "cluster", "check", "--wait", f"{LIMIT_S}s")
             command(node, "topics", "create", "orders")
         finally:
-            older.terminate()
+            without_logins.terminate()
     protocols = secured["listener.security.protocol.map"]
     both = {
         "listener.security.protocol.map": protocols.replace("SASL_PLAINTEXT", "PLAINTEXT"),
@@ -34,9 +34,7 @@ def test_logins_are_enabled_on_a_cluster_at_metadata_level_1(tmp_path: Path) -> 
     }
     write_toml(node.node.config, secured | both)
     try:
-        # The operator has not raised the level.
         asyncio.run(node.local.up())
-        assert "metadata level raised, because logins need it" in node.node.log.read_text()
         command(node, "users", "create", "anna", "--password-file", str(node.password_file))
         command(node, "acls", "add", "--allow", "User:anna", "--producer", "--topic", "orders")
         node.local.down()

@@ -114,11 +114,6 @@ def test_a_broker_that_does_not_know_the_level_is_refused() -> None:
         Lab(0).call(request(min_metadata_level=8, max_metadata_level=9), replies.BrokerRegistered)
 
 
-def test_a_broker_of_0_1_0_is_told_the_step_in_between() -> None:
-    with pytest.raises(UnsupportedMetadataLevelError, match=r"upgrade all nodes to 0\.2\.0 first"):
-        Lab(0).call(request(max_metadata_level=2), replies.BrokerRegistered)
-
-
 def test_a_negative_node_id_is_rejected() -> None:
     with pytest.raises(InvalidRequestError, match="node id -1"):
         Lab(0).call(request(-1), replies.BrokerRegistered)

@@ -18,7 +18,6 @@ from ottla.kraft.metadata.errors import (
     NotControllerError,
     Refusal,
     TopicExistsError,
-    UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.metadata.records import (
@@ -81,19 +80,16 @@ def test_the_metadata_level_can_be_raised_but_not_lowered(monkeypatch: pytest.Mo
     assert lab.call(same, replies.MetadataLevelUpdated).level == LATEST_METADATA_LEVEL
 
 
-def test_a_new_level_needs_brokers_that_support_it_and_allows_its_records(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_level_needs_brokers_that_support_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """A cluster of this release, after all its nodes have been upgraded to a release with another level."""
     lab, new = Lab(2), LATEST_METADATA_LEVEL + 1
     monkeypatch.setattr(cluster_state, "LATEST_METADATA_LEVEL", new)
     with pytest.raises(FeatureUpdateFailedError, match=r"brokers \[1, 2\] do not support"):
         lab.call(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated)
-    with pytest.raises(UnsupportedMetadataLevelError, match=f"need the metadata level {new}, the cluster is at"):
-        Draft(lab.image, random.Random(1), {}, 0).require_level(new, "new records")
     lab.fence(1, 2)
     for node_id in (1, 2):
         lab.register(node_id, max_metadata_level=new)
     assert lab.call(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated).level == new
-    Draft(lab.image, random.Random(1), {}, 0).require_level(new, "new records")
 
 
 def offsets_segment_bytes_after_raise(lab: Lab, level: int) -> int:
@@ -102,7 +98,7 @@ def offsets_segment_bytes_after_raise(lab: Lab, level: int) -> int:
 
 
 def test_an_old_offsets_topic_gets_small_segments_once() -> None:
-    lab, large = Lab(level=SMALL_OFFSETS_SEGMENTS_LEVEL - 2), {"segment.bytes": str(100 << 20)}
+    lab, large = Lab(level=SMALL_OFFSETS_SEGMENTS_LEVEL - 1), {"segment.bytes": str(100 << 20)}
     for topic in (OFFSETS_TOPIC, DELAYS_TOPIC):
         lab.create(topic, (1, 2, 3), configs=large)
     assert offsets_segment_bytes_after_raise(lab, SMALL_OFFSETS_SEGMENTS_LEVEL - 1) == 100 << 20
@@ -135,7 +131,7 @@ def test_producer_ids_are_allocated_once() -> None:
 
 @pytest.mark.parametrize("allocated", [0, 5000])
 def test_each_cluster_counts_producer_ids_from_a_random_one(allocated: int) -> None:
-    """A producer may outlive its cluster. Release 0.1.0 has allocated ids from 0."""
+    """A producer may outlive its cluster. A metadata log may have ids that were allocated from 0."""
     lab = Lab(1)
     if allocated:
         lab.commit([ProducerIds(next_id=allocated)])

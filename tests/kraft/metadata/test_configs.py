@@ -7,7 +7,7 @@ from ottla.kraft.metadata import replies
 from ottla.kraft.metadata.config_definitions import TOPIC_KEYS
 from ottla.kraft.metadata.configs import accepted_without_effect, lowered_values, normalised
 from ottla.kraft.metadata.effective_config import broker_resource, config_layers, topic_config, topic_resource
-from ottla.kraft.metadata.records import CLUSTER, GIVEN_SIZES_LEVEL, ConfigResource
+from ottla.kraft.metadata.records import CLUSTER, ConfigResource
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, CreateTopics, NewTopic
 from tests.kraft.metadata.kafka_defaults import TOPIC_DEFAULTS
 from tests.kraft.metadata.lab import Lab
@@ -66,11 +66,10 @@ def test_kafkas_defaults_are_accepted_and_only_known_keys_are_stored() -> None:
     [(TOPIC, "max.message.bytes"), (CLUSTER, "message.max.bytes"), (broker_resource(1), "message.max.bytes")],
 )
 @pytest.mark.parametrize(("value", "is_lowered"), [("16777216", False), ("16777217", True), (" +2147483647", True)])
-@pytest.mark.parametrize("level", [GIVEN_SIZES_LEVEL - 1, GIVEN_SIZES_LEVEL])
-def test_a_size_above_the_maximum_is_reported_and_stored_as_all_releases_can_read_it(
-    resource: ConfigResource, key: str, value: str, is_lowered: bool, level: int
+def test_a_size_above_the_maximum_is_reported_and_stored_as_given(
+    resource: ConfigResource, key: str, value: str, is_lowered: bool
 ) -> None:
-    lab = Lab(3, level=level)
+    lab = Lab(3)
     lab.create("t", (1, 2, 3))
     changes = (ConfigChange(resource=resource, set={key: value}),)
     for validate_only in (True, False):
@@ -78,7 +77,7 @@ def test_a_size_above_the_maximum_is_reported_and_stored_as_all_releases_can_rea
         warnings = lowered_values(request, lab.call(request, replies.ConfigsAltered))
         warning = f"{key}={int(value)} is above the maximum, so 16777216 applies"
         assert warnings == ({resource: warning} if is_lowered and not validate_only else {})
-    assert lab.image.config(resource)[key] == (str(int(value)) if level == GIVEN_SIZES_LEVEL else "16777216")
+    assert lab.image.config(resource)[key] == str(int(value))
     assert topic_config(config_layers(lab.image, topic="t", node_id=1)).max_message_bytes == 16 << 20
 
 

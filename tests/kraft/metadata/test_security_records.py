@@ -3,13 +3,12 @@
 import base64
 import hmac
 
-import msgspec
 import pytest
 
 from ottla.cli.kafka.metadata_json import entry, has_secrets
 from ottla.kraft.metadata import acl_changes, records
 from ottla.kraft.metadata.acls import Acl, AclFields, iter_acls
-from ottla.kraft.metadata.errors import PolicyViolationError, UnsupportedMetadataLevelError
+from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.kraft.metadata.replies import Done, ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterUserScramCredentials, CreateAcls, DeleteAcls, ScramChange
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
@@ -51,14 +50,6 @@ def test_the_first_credentials_are_created_only_once() -> None:
     lab.call(change("admin", None), ScramCredentialsAltered)
     assert not lab.call(change("admin", first=True), ScramCredentialsAltered).users
     assert (lab.image.scram_credentials, lab.image.decoy_key) == ({}, key)
-
-
-def test_a_cluster_at_level_1_gets_no_new_records() -> None:
-    lab = Lab(0)
-    lab.image = msgspec.structs.replace(lab.image, metadata_level=1)
-    for request in (CreateAcls(acls=(acl("a"),)), change("anna")):
-        with pytest.raises(UnsupportedMetadataLevelError, match="ottla cluster raise-level 2"):
-            lab.call(request, Done)
 
 
 def test_the_number_of_acls_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

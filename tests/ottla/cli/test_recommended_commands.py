@@ -56,7 +56,7 @@ COMMANDS = {
     "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 7", OPERATIONS),
     "ottla cluster rebalance": Recommended(
         "ottla cluster rebalance",
-        "tests/simulation/test_hosts.py::test_raising_the_level_reveals_shared_hosts_and_a_rebalance_separates_them",
+        "tests/simulation/test_hosts.py::test_a_check_warns_of_replicas_on_one_host_and_a_rebalance_separates_them",
     ),
     "ottla server --nodes": Recommended("ottla server --nodes auto"),
     "ottla certs create --nodes-per-host": Recommended(

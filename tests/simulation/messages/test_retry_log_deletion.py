@@ -26,8 +26,8 @@ from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, snapshot_records
-from ottla.kraft.metadata.records import RETRY_LOG_DELETION_LEVEL, RestoreState
-from ottla.kraft.metadata.requests import CloseRetryLog, DeleteRetryLog, UpdateMetadataLevel
+from ottla.kraft.metadata.records import RestoreState
+from ottla.kraft.metadata.requests import CloseRetryLog, DeleteRetryLog
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.retries import topic_names
@@ -264,14 +264,10 @@ async def test_a_log_stays_while_a_partition_cannot_be_read() -> None:
         await lab.until_deleted()
 
 
-async def test_the_log_that_an_earlier_release_has_left_is_deleted_after_the_level_is_raised() -> None:
-    async with running(initial_metadata_level=RETRY_LOG_DELETION_LEVEL - 1) as lab:
+async def test_a_log_whose_group_has_long_been_gone_is_deleted() -> None:
+    async with running() as lab:
         await lab.admin.create_topic(left := topic_names.retry_log("gone", TOPIC), partitions=PARTITIONS)
         await lab.append(left, NewRecord(None, None, RetryLogRecord(RetryRecordType.CLAIM, how="a/1").headers()))
-        await lab.run_app()
-        assert (await lab.admin.delete_group(GROUP))[LOG] == KeepReason.LOW_LEVEL
-        await lab.broker.admin.change(THIS_BROKER, UpdateMetadataLevel(level=RETRY_LOG_DELETION_LEVEL), None)
-        await lab.until_deleted()
         await lab.until_deleted(left)
 
 

@@ -284,19 +284,16 @@ async def test_the_controller_ignores_outdated_changes_and_keeps_the_others_in_s
         assert loaded.image == image
 
 
-async def test_a_new_store_needs_the_metadata_level_and_the_right_to_alter_the_cluster() -> None:
-    async with backed_up_cluster(authorizer_class_name="StandardAuthorizer", initial_metadata_level=2) as cluster:
+async def test_a_new_store_needs_the_right_to_alter_the_cluster() -> None:
+    async with backed_up_cluster(authorizer_class_name="StandardAuthorizer") as cluster:
         pattern = acls.ResourcePattern(acls.ResourceKind.CLUSTER, acls.PatternType.LITERAL, acls.CLUSTER_NAME)
-        for operation, reason in ((acls.Operation.ALTER_CONFIGS, "ALTER"), (acls.Operation.ALTER, "raise-level 3")):
-            acl = acls.Acl(pattern, acls.AclEntry(acls.EVERY_USER, "*", operation, acls.Permission.ALLOW))
-            await cluster.change(q.CreateAcls(acls=(acl,)))
-            for key, value in (
-                ("remote.storage.url", "s3://x"),
-                ("remote.storage.url", ""),
-                ("backup.retention.ms", "0"),
-            ):
-                with pytest.raises(OttlaError, match=reason):
-                    await cluster.configure({key: value}, None)
+        acl = acls.Acl(
+            pattern, acls.AclEntry(acls.EVERY_USER, "*", acls.Operation.ALTER_CONFIGS, acls.Permission.ALLOW)
+        )
+        await cluster.change(q.CreateAcls(acls=(acl,)))
+        for key, value in (("remote.storage.url", "s3://x"), ("remote.storage.url", ""), ("backup.retention.ms", "0")):
+            with pytest.raises(OttlaError, match="ALTER"):
+                await cluster.configure({key: value}, None)
         assert not cluster.stores.requests
 
 

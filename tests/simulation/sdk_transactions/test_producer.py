@@ -209,13 +209,6 @@ def test_a_node_that_ignores_transactional_ids_is_noticed(monkeypatch: pytest.Mo
 
 
 @pytest.mark.virtual_time
-async def test_a_cluster_at_level_2_says_how_to_raise_it() -> None:
-    async with running(SimCluster(1, 1, initial_metadata_level=2)) as clients:
-        with pytest.raises(BrokerError, match="raise-level"):
-            await clients.producer()
-
-
-@pytest.mark.virtual_time
 async def test_each_request_needs_the_right_to_write_with_the_transactional_id() -> None:
     cluster = SimCluster(1, 1, authorizer_class_name="standard", allow_everyone_if_no_acl_found=True)
     async with running(cluster) as clients:

@@ -12,14 +12,7 @@ from ottla.cluster.services.shares.leader import IDLE_MS
 from ottla.cluster.shares import sessions
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, USER, entity
-from ottla.kraft.metadata.records import SHARE_GROUPS_LEVEL
-from ottla.kraft.metadata.requests import (
-    AlterClientQuotas,
-    CreatePartitions,
-    DeleteTopics,
-    QuotaAlteration,
-    UpdateMetadataLevel,
-)
+from ottla.kraft.metadata.requests import AlterClientQuotas, CreatePartitions, DeleteTopics, QuotaAlteration
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from ottla.simulator.cluster import until
 from ottla.simulator.object_store import SimObjectStores
@@ -252,20 +245,6 @@ async def test_a_consumer_is_throttled_by_its_byte_rate() -> None:
             throttles_ms.append(response.throttle_time_ms)
         assert max(throttles_ms) > 0
         assert asyncio.get_running_loop().time() - began_s == pytest.approx(20 - BURST_S, abs=2)
-
-
-async def test_share_groups_begin_with_their_metadata_level() -> None:
-    async with share_cluster(initial_metadata_level=SHARE_GROUPS_LEVEL - 1) as cluster:
-        consumer, refusal = (
-            RawShareConsumer(cluster),
-            await cluster.configure_group({"share.delivery.count.limit": "3"}),
-        )
-        heartbeat, fetch = await consumer.heartbeat(), await consumer.send_fetch()
-        assert (heartbeat.error_code, fetch.error_code) == (ErrorCode.INVALID_REQUEST, ErrorCode.UNSUPPORTED_VERSION)
-        for message in (heartbeat.error_message, fetch.error_message, refusal and refusal.message):
-            assert f"`ottla cluster raise-level {SHARE_GROUPS_LEVEL}`" in str(message)
-        await cluster.change(UpdateMetadataLevel(level=SHARE_GROUPS_LEVEL))
-        await consumer.join()
 
 
 async def test_an_idle_share_partition_leaves_the_memory() -> None:

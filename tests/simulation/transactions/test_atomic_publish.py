@@ -133,12 +133,11 @@ async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.Monk
 
 
 async def test_wrong_requests_write_nothing() -> None:
-    async with transaction_cluster(initial_metadata_level=2) as cluster:
+    async with transaction_cluster() as cluster:
         for request, message in (
             (pb.PublishAtomicRequest(), "0 publishes"),
             (request_of("a", delay_ms=1), "is delayed"),
             (request_of("a", request_id="b"), "has a request id"),
-            (request_of("a"), "raise-level 3"),
         ):
             with pytest.raises(OttlaError, match=message):
                 await publish(cluster, request)

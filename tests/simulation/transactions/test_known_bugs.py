@@ -14,7 +14,7 @@ from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.transactions.markers import MarkersWritten, MarkerWriter, WriteMarkers
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.requests import DeleteTopics, UpdateMetadataLevel
+from ottla.kraft.metadata.requests import DeleteTopics
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.records.stream import decode_batches
 from ottla.simulator.cluster import until
@@ -251,14 +251,3 @@ async def test_a_timeout_survives_the_coordinator() -> None:
         await producer.send("abandoned")
         await cluster.restart(cluster.coordinator)
         assert await cluster.final_values() == []
-
-
-async def test_transactions_begin_with_their_metadata_level() -> None:
-    async with transaction_cluster(initial_metadata_level=2) as cluster:
-        producer = RawProducer(cluster, True)
-        producer.id = producer.id._replace(producer_id=1, epoch=0)
-        for request in (producer.init(), producer.send("a")):
-            with pytest.raises(OttlaError, match="ottla cluster raise-level 3"):
-                await request
-        await cluster.brokers()[-1].admin.change(ANYBODY, UpdateMetadataLevel(level=3), LIMIT_S)
-        await producer.init()

@@ -49,12 +49,7 @@ class KafkaShareGroups:
         try:
             response = await self._groups.heartbeat(client.caller, request, member)
         except OttlaError as error:
-            response = ShareGroupHeartbeatResponse(**error_fields(error))
-            is_librdkafka = client.connection is not None and client.connection.is_librdkafka
-            if error.code is ErrorCode.UNSUPPORTED_VERSION and not is_librdkafka:
-                # With this code, Java shows the message about `raise-level`. librdkafka shows only the code's name.
-                response.error_code = ErrorCode.INVALID_REQUEST
-            return response
+            return ShareGroupHeartbeatResponse(**error_fields(error))
         self._members.heartbeat_answered(client, request.group_id, request.member_id, request.member_epoch)
         return response
 
