@@ -117,7 +117,7 @@ class Dispatcher:
         self._dead_letters = dead_letters
         self._positions = positions
         self._clock = clock
-        self._retry_log = RetryLog(logs, source, clock, settings.cache_budget)
+        self._retry_log = RetryLog(logs, source, settings.cache_budget)
         self._engine = RetryEngine(settings.retry, RetryLogState(), 0, "", settings.limits)
         self.buffered = BufferedRecords()
         self.has_memory = True

@@ -21,7 +21,7 @@ class FencedError(OttlaError):
 
 
 class NewRecord(NamedTuple):
-    """A record to append. timestamp_ms: that of the record that it is a copy of, None for now."""
+    """A record to append. timestamp_ms: None for now."""
 
     key: bytes | None
     value: bytes | None

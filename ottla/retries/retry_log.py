@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Sequence
 
 import msgspec
 
-from ottla.records.batch import NO_TIMESTAMP
 from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core.redrive import Redrive
@@ -14,22 +13,17 @@ from ottla.retries.core.redrive import read as read_redrive
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, copy_headers, original, read
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.retries.dead_letter_topic import SourcePartition
-from ottla.retries.ports import DueClock, FencedError, Logs, NewRecord
+from ottla.retries.ports import FencedError, Logs, NewRecord
 from ottla.retries.record_lookup import CacheBudget, RecordLookup
-
-CLOCK_SKEW_MS = 60_000
 
 
 class RetryLog:
     """Belongs to the owner of the source's partition from `claim` on, until another member claims it."""
 
-    def __init__(
-        self, logs: Logs, source: SourcePartition, clock: DueClock, cache_budget: CacheBudget | None = None
-    ) -> None:
+    def __init__(self, logs: Logs, source: SourcePartition, cache_budget: CacheBudget | None = None) -> None:
         topic, partition = topic_names.retry_log(source.group, source.topic), source.partition
         self._group = source.group
         self._logs = logs
-        self._clock = clock
         self._topic = topic
         self._partition = partition
         self._copies = RecordLookup(logs, topic, partition, cache_budget)
@@ -119,10 +113,7 @@ class RetryLog:
         headers = mark._replace(claim=self._claimed_at, how=mark.how or self._member).headers()
         new = NewRecord(key, value, headers)
         if record is not None:
-            # Release 0.1.0 needs the original timestamp here. But a node refuses a whole batch for an implausible one.
-            is_plausible = NO_TIMESTAMP <= record.timestamp_ms <= self._clock.now_ms() + CLOCK_SKEW_MS
-            timestamp_ms = record.timestamp_ms if is_plausible else None
-            new = NewRecord(record.key, record.value, [*headers, *copy_headers(record)], timestamp_ms)
+            new = NewRecord(record.key, record.value, [*headers, *copy_headers(record)])
         return await self._append(new)
 
     async def record(self, at: int) -> Record:

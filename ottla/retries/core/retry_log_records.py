@@ -17,7 +17,7 @@ from ottla.retries.core.header_escapes import escape, unescape
 
 PREFIX = "ottla-retry-"
 TIMESTAMP = f"{PREFIX}timestamp"
-"""The timestamp that a copied record has in its source."""
+"""The timestamp that a copied record has in its source. A stored copy that lacks this header has it as its own."""
 _INTEGER = re.compile(rb"-?\d{1,19}")
 FROM_SOURCE = -1
 """Stands for the number of a dead letter if the record came from the source and was not given up since."""

@@ -29,4 +29,4 @@ class LateReader(MemoryCluster):
 async def test_a_member_must_read_its_own_claim() -> None:
     logs = LateReader()
     with pytest.raises(FencedError, match="recreated"):
-        await RetryLog(logs, SOURCE, logs.clock).claim(0, "a/1", "", "new")
+        await RetryLog(logs, SOURCE).claim(0, "a/1", "", "new")

@@ -1,7 +1,8 @@
 """The state that a replay of a retry log yields."""
 
+from ottla.records.record import Record
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
-from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType
+from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType, copy_headers, original
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 
 
@@ -70,3 +71,9 @@ def test_a_retry_of_a_deleted_topic_is_an_orphan_until_it_is_a_dead_letter() -> 
     assert not list(retry_state.waiting())
     assert not retry_state.has_left_source(7, b"ann")
     assert not read(*in_retry_log, RetryLogRecord(RetryRecordType.RESOLVED, 2, 7, how=Resolution.ORPHANED)).orphans
+
+
+def test_a_copy_that_lacks_the_timestamp_header_has_the_original_timestamp_itself() -> None:
+    source = Record(0, 5, b"ann", b"1", ())
+    assert original(source._replace(timestamp_ms=9, headers=tuple(copy_headers(source)))) == source
+    assert original(source) == source
