@@ -204,10 +204,6 @@ class CoordinatorLink:
             )
         except grpc.aio.AioRpcError as error:
             raise BrokerError.of_call(error) from error
-        if not reply.coordinators:
-            # Such a node would also ignore the transactional id in all other requests.
-            message = "a node of release 0.1.0 has no transactions: upgrade all nodes, then raise the metadata level"
-            raise BrokerError(common_pb2.Error(code=common_pb2.ERROR_CODE_UNSUPPORTED_VERSION, message=message))
         coordinator = reply.coordinators[0]
         if coordinator.HasField("error"):
             raise BrokerError(coordinator.error)

@@ -2,8 +2,6 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
-import grpc.aio
-
 from ottla.client.admin import Admin
 from ottla.client.consumer_protocol import decode_assignment, read_partitions
 from ottla.client.errors import BrokerError
@@ -101,15 +99,7 @@ async def _with_transactions(
             for node_id in (coordinator, position.leader):
                 by_node.setdefault(node_id, {})[position.topic_partition] = position.committed
     for node_id, offsets in by_node.items():
-        try:
-            answers = await admin.group_positions(node_id, group_id, offsets)
-        except BrokerError as error:
-            cause = error.__cause__
-            if isinstance(cause, grpc.aio.AioRpcError) and cause.code() is grpc.StatusCode.UNIMPLEMENTED:
-                # A cluster with a node of release 0.1.0 has no transactions.
-                break
-            raise
-        for answer in answers:
+        for answer in await admin.group_positions(node_id, group_id, offsets):
             position = by_name[TopicPartition(answer.topic, answer.partition)]
             transaction = TransactionDescription(
                 *(getattr(answer.waits_for, field) for field in TransactionDescription._fields)

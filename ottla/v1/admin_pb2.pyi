@@ -443,7 +443,7 @@ class Topic(_message.Message):
     uses_object_store: _builtins.bool
     """Whether it is backed up or has remote records. DescribeLogDirs has the details."""
     min_insync_replicas: _builtins.int
-    """Its min.insync.replicas, whether set on the topic or inherited. 0 from a node of 0.3.0."""
+    """Its min.insync.replicas, whether set on the topic or inherited."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property

@@ -28,9 +28,7 @@ class FindCoordinatorRequest(_message.Message):
     @_builtins.property
     def group_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
-    def transactional_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """A node of release 0.1.0 has no transactions, and returns no result for these."""
-
+    def transactional_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,

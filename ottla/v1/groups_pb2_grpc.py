@@ -29,8 +29,8 @@ class GroupServiceStub(object):
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the
-    group's coordinator; the result is NOT_COORDINATOR if that is changing, does not answer, or runs release 0.2.0. Send
-    everything else to the group's coordinator; other nodes answer NOT_COORDINATOR.
+    group's coordinator; the result is NOT_COORDINATOR if that is changing or does not answer. Send everything else to
+    the group's coordinator; other nodes answer NOT_COORDINATOR.
 
     Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
     resets and deletes their start offsets.
@@ -98,8 +98,8 @@ class GroupServiceServicer(object):
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the
-    group's coordinator; the result is NOT_COORDINATOR if that is changing, does not answer, or runs release 0.2.0. Send
-    everything else to the group's coordinator; other nodes answer NOT_COORDINATOR.
+    group's coordinator; the result is NOT_COORDINATOR if that is changing or does not answer. Send everything else to
+    the group's coordinator; other nodes answer NOT_COORDINATOR.
 
     Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
     resets and deletes their start offsets.
@@ -242,8 +242,8 @@ class GroupService(object):
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the
-    group's coordinator; the result is NOT_COORDINATOR if that is changing, does not answer, or runs release 0.2.0. Send
-    everything else to the group's coordinator; other nodes answer NOT_COORDINATOR.
+    group's coordinator; the result is NOT_COORDINATOR if that is changing or does not answer. Send everything else to
+    the group's coordinator; other nodes answer NOT_COORDINATOR.
 
     Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
     resets and deletes their start offsets.

@@ -30,8 +30,8 @@ class GroupServiceStub:
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the
-    group's coordinator; the result is NOT_COORDINATOR if that is changing, does not answer, or runs release 0.2.0. Send
-    everything else to the group's coordinator; other nodes answer NOT_COORDINATOR.
+    group's coordinator; the result is NOT_COORDINATOR if that is changing or does not answer. Send everything else to
+    the group's coordinator; other nodes answer NOT_COORDINATOR.
 
     Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
     resets and deletes their start offsets.
@@ -72,8 +72,8 @@ class GroupServiceAsyncStub(GroupServiceStub):
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the
-    group's coordinator; the result is NOT_COORDINATOR if that is changing, does not answer, or runs release 0.2.0. Send
-    everything else to the group's coordinator; other nodes answer NOT_COORDINATOR.
+    group's coordinator; the result is NOT_COORDINATOR if that is changing or does not answer. Send everything else to
+    the group's coordinator; other nodes answer NOT_COORDINATOR.
 
     Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
     resets and deletes their start offsets.
@@ -110,8 +110,8 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the
-    group's coordinator; the result is NOT_COORDINATOR if that is changing, does not answer, or runs release 0.2.0. Send
-    everything else to the group's coordinator; other nodes answer NOT_COORDINATOR.
+    group's coordinator; the result is NOT_COORDINATOR if that is changing or does not answer. Send everything else to
+    the group's coordinator; other nodes answer NOT_COORDINATOR.
 
     Share groups (KIP-932) have only Kafka clients as members. This service lists, describes and deletes them, and reads,
     resets and deletes their start offsets.

@@ -545,7 +545,7 @@ class PartitionFetched(_message.Message):
     """
     subscription_id: _builtins.int
     last_stable_offset: _builtins.int
-    """The first offset of the oldest open transaction, or the high watermark. Nodes of release 0.1.0 do not set it."""
+    """The first offset of the oldest open transaction, or the high watermark."""
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
     @_builtins.property

@@ -362,7 +362,7 @@ class ReadRequest(_message.Message):
     tail: _builtins.int
     """Instead of start: each partition starts this many offsets before the place where LATEST starts, or at its first
     record. You get fewer records if compaction or transactions have left gaps, or if a key filters them. start may be
-    LATEST as well, for nodes that ignore tail.
+    LATEST as well.
     """
     skip_deleted: _builtins.bool
     """If unread records were deleted, continue at the first record that is left, instead of ending with OUT_OF_RANGE. See

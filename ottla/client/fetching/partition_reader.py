@@ -373,7 +373,7 @@ class PartitionReader:
         if update.HasField("error"):
             self._failed(topic_partition, position, BrokerError(update.error))
             return
-        ends_at_stable = self.isolation_level == "read_committed" and update.HasField("last_stable_offset")
+        ends_at_stable = self.isolation_level == "read_committed"
         position.end_offset = update.last_stable_offset if ends_at_stable else update.high_watermark
         if size:
             if self.returns_placeholders:

@@ -28,13 +28,12 @@ LABELS: dict[type[ConsumerRecord], TransactionLabel] = {AbortedRecord: "aborted"
 def labeled_records(fetched: PartitionFetched) -> Iterator[ConsumerRecord]:
     """Yield all records except markers. Raises UnreadableBatchError."""
     batches, topic, partition = memoryview(fetched.batches), fetched.topic, fetched.partition
-    stable_end = fetched.last_stable_offset if fetched.HasField("last_stable_offset") else fetched.high_watermark
     aborted = AbortedBatches(
         AbortedTransaction(transaction.producer_id, transaction.first_offset, transaction.last_offset)
         for transaction in fetched.aborted_transactions
     )
     for position, header in iter_headers(batches):
-        kind = ConsumerRecord if header.last_offset < stable_end else PendingRecord
+        kind = ConsumerRecord if header.last_offset < fetched.last_stable_offset else PendingRecord
         if header in aborted:
             kind = AbortedRecord
         for record in decode_batches(batches[position : position + header.size], max_bytes=UNPACKED_BYTES_MAX):
