@@ -29,7 +29,7 @@ class CommittedOffset(NamedTuple):
     expires_wall_ms: int = -1
     """-1 if the configured retention time applies."""
     topic_id: UUID | None = None
-    """The topic that had the name at the commit. An offset of release 0.1.0 gets it when it is loaded."""
+    """The topic that had the name at the commit. An offset that was stored without it gets it when loaded."""
 
 
 class OffsetPartition(NamedTuple):
@@ -164,7 +164,7 @@ class CommittedOffsets:
     def match_topics(
         self, topic_id_of: Callable[[str], UUID | None], deleted: Container[str]
     ) -> Iterator[GroupStep | None]:
-        """Delete in steps the loaded offsets whose topic is gone, and add the topic id to those of release 0.1.0.
+        """Delete in steps the loaded offsets whose topic is gone, and add the topic id to those that lack it.
 
         A coordinator knows every topic that its predecessors knew, so an unknown id is that of a deleted topic.
         `deleted` has the names that may have passed to a new topic. No request may come in between: a rewritten offset

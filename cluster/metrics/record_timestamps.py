@@ -41,6 +41,4 @@ class NextRecordTimestamps:
         # Each search continues where the last one has ended.
         starts = tuple(CommittedPosition(at.topic, at.partition, self.records[at].offset) for at in positions)
         if reply := await self._reporters.call_or_none(leader, GetRecordTimestamps(starts), self._timeout_s):
-            # Release 0.1.0 sends only timestamps.
-            records = reply.next_records or map(NextRecord, (at.offset for at in starts), reply.timestamps_ms)
-            self.records.update(zip(positions, records, strict=False))
+            self.records.update(zip(positions, reply.next_records, strict=False))

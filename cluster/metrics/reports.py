@@ -151,6 +151,7 @@ class ReporterReply(Struct, frozen=True):
     report: NodeReport | None = None
     scrape_age_s: float | None = None
     timestamps_ms: Sequence[int] = ()
+    """Unused. A node of release 0.4.0 sends it beside `next_records`."""
     next_records: Sequence[NextRecord] = ()
 
 
@@ -187,8 +188,7 @@ class Reporter:
             case GetScrapeAge():
                 return ReporterReply(scrape_age_s=self.scrapes.ago_s(asyncio.get_running_loop().time()))
             case GetRecordTimestamps(positions):
-                records = await self._next_records(positions)
-                return ReporterReply(timestamps_ms=[record.timestamp_ms for record in records], next_records=records)
+                return ReporterReply(next_records=await self._next_records(positions))
 
     async def report(self) -> NodeReport:
         """Return the partitions that this node leads and the groups that it coordinates."""

@@ -32,7 +32,7 @@ def start_stamp(pid: int) -> int:
     try:
         process = psutil.Process(pid)
         if sys.platform == "linux":
-            # The files of earlier versions have this number, too: the clock ticks from the boot to the start.
+            # The clock ticks from the boot to the start.
             stamp = round((process.create_time() - psutil.boot_time()) * TICKS_PER_S)
         else:
             # psutil hashes the id and the start time that the kernel has recorded.

@@ -105,7 +105,6 @@ class DeleteRecordsForwarder:
         try:
             return RecordDeletion(None, await self._leaders.call_target_once(request, FORWARD_TIMEOUT_S))
         except PeerGoneError:
-            # A leader of release 0.3.0 lacks the method.
             return deletion
         except OttlaError as error:
             return RecordDeletion(error)

@@ -131,7 +131,7 @@ def choose_data_directory(files: NodeFiles, default: str, log_dirs: GivenSetting
     if folders == [default]:
         return DataDirectory(default)
     if used := [folder for folder in folders if files.is_translated(folder) is not None]:
-        # This is the folder that 0.2.0 uses.
+        # A node whose data in the default folder was created without Kafka's settings has never used `log_dirs`.
         preferred = named[0] if named and files.is_translated(default) is not False else default
         return _existing_directory(used, preferred, expected=folders[0])
     if log_dirs is None:

@@ -22,23 +22,22 @@ from tests.support.callers import ANYBODY
 pytestmark = pytest.mark.virtual_time
 
 
-async def commit_as_release_0_1_0(cluster: BackedUpCluster, offset: int) -> None:
-    """Store an offset without a topic id."""
+async def commit_without_topic_id(cluster: BackedUpCluster, offset: int) -> None:
     await cluster.offset()
     offsets = {OffsetPartition(TOPIC, 0): CommittedOffset(offset, -1, "", cluster.wall_ms())}
     await cluster.leader(OFFSETS_TOPIC).coordinators.shard("g").call(Commit(OffsetCommitRequest(group_id="g"), offsets))
 
 
-@pytest.mark.parametrize("commit", ["usual", "with-retention", "of-0.1.0", "of-0.1.0-until-the-deletion"])
+@pytest.mark.parametrize("commit", ["usual", "with-retention", "without-id", "without-id-until-the-deletion"])
 async def test_a_topic_does_not_get_the_offsets_that_a_failed_coordinator_has_not_deleted(commit: str) -> None:
     async with backed_up_cluster(3, url="") as cluster:
         await cluster.create({})
         await cluster.fill(range(4))
-        if commit.startswith("of-0.1.0"):
-            await commit_as_release_0_1_0(cluster, 4)
+        if commit.startswith("without-id"):
+            await commit_without_topic_id(cluster, 4)
         else:
             await cluster.commit_offset(4, retention_ms=3_600_000 if commit == "with-retention" else -1)
-        if commit == "of-0.1.0":
+        if commit == "without-id":
             node_id = cluster.leader(OFFSETS_TOPIC).node_id
             await cluster.kill(node_id)
             await cluster.start(node_id)
@@ -53,8 +52,8 @@ async def test_a_topic_does_not_get_the_offsets_that_a_failed_coordinator_has_no
         await until(lambda: not any(broker.image.topic(TOPIC) for broker in others), LIMIT_S, "the deletion")
         await cluster.kill(coordinator.node_id)
         await cluster.start(coordinator.node_id)
-        if commit == "of-0.1.0-until-the-deletion":
-            # No coordinator of this release has seen the old topic, so one must see that it is gone.
+        if commit == "without-id-until-the-deletion":
+            # No coordinator has added the old topic's id, so one must see that it is gone.
             await cluster.offset()
         await cluster.create({})
         assert await cluster.offset() == -1

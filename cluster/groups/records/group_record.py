@@ -48,7 +48,6 @@ class OffsetCommitValue(KafkaMessage):
     topic_id: UUID | None = None
 
     VERSION: ClassVar[int] = 4
-    """Release 0.1.0 reads this version, too, and skips its tagged fields."""
     EXPIRING_VERSION: ClassVar[int] = 1
     """The only version with an expiry time. Clients that request one do not use leader epochs."""
     FLEXIBLE: ClassVar[int] = 4
@@ -58,7 +57,7 @@ class OffsetCommitValue(KafkaMessage):
         Field("metadata", "string", 0, 4),
         Field("commit_timestamp", "int64", 0, 4),
         Field("expire_timestamp", "int64", 1, 1),
-        # Kafka and release 0.1.0 end version 1 before this field, and ignore it.
+        # Kafka ends version 1 before this field, and ignores it.
         Field("topic_id", "uuid", 1, 1, nullable_since=1),
         Field("topic_id", "uuid", 4, 4, nullable_since=4, tag=0),
     )

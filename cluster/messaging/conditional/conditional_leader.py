@@ -92,7 +92,7 @@ class ConditionalBatches(msgspec.Struct, frozen=True, array_like=True):
 PUBLISH_CONDITIONAL: RpcMethod[ConditionalBatches, CommittedBatches] = RpcMethod(
     "PublishConditional", ConditionalBatches, CommittedBatches, TrafficClass.RECORDS
 )
-"""Sent to the leader of a partition. It is not a field of `Publish`, which release 0.3.0 would ignore."""
+"""Sent to the leader of a partition."""
 
 
 class _Decision(msgspec.Struct):

@@ -23,7 +23,7 @@ from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 
 MAX_WAIT_S = 30.0
@@ -81,16 +81,8 @@ class LeaderAnswer(msgspec.Struct, frozen=True):
     """For `ReadBatches`, the last stable offset."""
     last_epoch: int = -1
     """For a `ReadStart`, the leader epoch of the record before `start`."""
-    checks_continuity: bool = False
-    """False from release 0.2.0, which ignores `continuation` and `read_start`."""
-
-
-class OldLeaderError(OttlaError):
-    """The leader's release cannot check a reader's position."""
-
-    code = ErrorCode.BROKER_NOT_AVAILABLE
-    retriable = True
-    retry_after_ms = 1000
+    checks_continuity: bool = True
+    """Always true. A node of release 0.4.0 refuses the answer to a `Read` without it."""
 
 
 LeaderQuery = ReadBatches | GetOffsetRange | DeleteRecordsBefore
@@ -121,18 +113,18 @@ class PartitionLeaderClient:
         self._waiting_reads: dict[asyncio.Timeout, ReadBatches] = {}
 
     async def call(self, query: LeaderQuery, timeout_s: float = MAX_WAIT_S) -> LeaderAnswer:
-        """Return the leader's answer. Raises OldLeaderError and the errors of `RpcEndpoint.call_target`.
+        """Return the leader's answer. Raises the errors of `RpcEndpoint.call_target`.
 
         A read that waits for records returns none if the leader changes, or if its records are found lost.
         """
         if not (isinstance(query, ReadBatches) and query.wait_ms):
-            return _checked_answer(query, await self._leaders.call_target(query, timeout_s))
+            return await self._leaders.call_target(query, timeout_s)
         with suppress(TimeoutError):
             async with asyncio.timeout(None) as wait:
                 self._waiting_reads[wait] = query
                 try:
                     attempt_s = query.wait_ms / 1000 + ATTEMPT_S
-                    return _checked_answer(query, await self._leaders.call_target(query, timeout_s, attempt_s))
+                    return await self._leaders.call_target(query, timeout_s, attempt_s)
                 finally:
                     del self._waiting_reads[wait]
         return LeaderAnswer(next_offset=query.offset)
@@ -141,7 +133,7 @@ class PartitionLeaderClient:
         """Like `call`, but raise a retriable error instead of trying again."""
         try:
             async with asyncio.timeout(ATTEMPT_S):
-                return _checked_answer(query, await self._leaders.call_target_once(query, ATTEMPT_S))
+                return await self._leaders.call_target_once(query, ATTEMPT_S)
         except TimeoutError:
             raise PeerGoneError(f"the leader of {query.topic}-{query.partition} has not answered in time") from None
 
@@ -184,9 +176,7 @@ class PartitionLeaderClient:
             # The log may have changed while the fetch waited.
             await self.require_continuity(query.topic, query.partition, query.offset, query.continuation)
         _check(fetched.error)
-        return LeaderAnswer(
-            bytes(fetched.batches), fetched.next_offset, end=fetched.last_stable_offset, checks_continuity=True
-        )
+        return LeaderAnswer(bytes(fetched.batches), fetched.next_offset, end=fetched.last_stable_offset)
 
     async def require_continuity(self, topic: str, index: int, offset: int, continuation: Continuation) -> Partition:
         """Return the partition if a reader can continue. Raises DiscontinuityError only as the confirmed leader."""
@@ -225,7 +215,7 @@ class PartitionLeaderClient:
             offset = first.offset if first.offset >= 0 else end.offset
         partition = await self.require_continuity(topic, index, offset, start.continuation)
         last_epoch = epoch_before(partition, offset) if offset <= partition.high_watermark else -1
-        return LeaderAnswer(start=offset, end=end.offset, last_epoch=last_epoch, checks_continuity=True)
+        return LeaderAnswer(start=offset, end=end.offset, last_epoch=last_epoch)
 
     async def _offset_range(self, query: GetOffsetRange) -> LeaderAnswer:
         topic_partition = query.topic, query.partition
@@ -236,17 +226,6 @@ class PartitionLeaderClient:
         end = await self._offsets.find(THIS_BROKER, *topic_partition, OffsetQuery.LATEST, -1, isolation)
         _check(start.error or end.error)
         return LeaderAnswer(start=start.offset, end=end.offset)
-
-
-def _checked_answer(query: LeaderQuery, answer: LeaderAnswer) -> LeaderAnswer:
-    match query:
-        case ReadBatches(continuation=Continuation()) | GetOffsetRange(read_start=ReadStart()):
-            if not answer.checks_continuity:
-                raise OldLeaderError(
-                    f"the leader of {query.topic}-{query.partition} runs release 0.2.0, which does not support Read: "
-                    "try again when it is upgraded"
-                )
-    return answer
 
 
 def _check(error: OttlaError | None) -> None:

@@ -37,7 +37,7 @@ class PartitionContents:
         self._state = RetryLogState()
         self.read_to = 0
         self.group: str | None = None
-        """The group that the claims name. Those of release 0.1.0 name none."""
+        """The group that the claims name. A stored claim may lack the name."""
         self.has_other_records = False
 
     def read(self, record: Record) -> None:

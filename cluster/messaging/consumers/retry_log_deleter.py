@@ -199,7 +199,7 @@ class RetryLogDeleter:
         coordinator = CoordinatorEpoch(
             incarnation.node_id, incarnation.broker_epoch, shard.partition.identity.partition, shard.leader_epoch
         )
-        # An app of 0.1.0 creates the log when it has joined, and never again.
+        # A new member would claim a log that is about to be deleted, and would have to start over.
         with self._coordinators.refusing_members(group):
             if reason := await self._close_and_delete(topic, coordinator, reader):
                 return reason
@@ -261,8 +261,7 @@ class _RetryLogReader:
 
     async def keep_reason(self, image: MetadataImage) -> KeepReason | None:
         """Read the whole log, and return why it must stay, or None."""
-        # Also if none waits: a client of 0.1.0 that has decided one would not notice that the log was recreated, and
-        # would write its next redrive under a claim that the new log does not have.
+        # Also if none waits: a decided dead letter can still be edited and redriven, which needs the log.
         if (dead_letters := topic_names.dead_letters(self._group)) in image.topics_by_name:
             _, end = await self._logs.offset_range(dead_letters, 0)
             if end:

@@ -31,7 +31,7 @@ class ReusedId(msgspec.Struct, frozen=True, array_like=True):
     """None if there is no such batch."""
     reason: str = ""
     later: list[tuple[int, str]] = []
-    """The same for further batches. Release 0.1.0 reports only the first."""
+    """The same for further batches."""
 
     @property
     def reasons(self) -> dict[int, str]:

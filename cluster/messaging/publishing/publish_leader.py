@@ -10,7 +10,6 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from itertools import chain, repeat
 from time import perf_counter_ns
 from typing import NamedTuple
 
@@ -54,8 +53,7 @@ class PublishBatches(msgspec.Struct, frozen=True, array_like=True):
     transactional_id: str | None = None
     topic_id: str = ""
     orders: Sequence[int] = ()
-    """A number for each batch. A permanent refusal also applies to the later batches with the same number. Release
-    0.1.0 sends none, and expects that nothing is appended after a refusal."""
+    """A number for each batch. A permanent refusal also applies to the later batches with the same number."""
 
 
 PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
@@ -235,7 +233,7 @@ class PublishLeader:
         yield_budget, transaction = YieldBudget(), None
         if sent.transactional_id is not None:
             transaction = self._transactions.publish_transaction(sent.transactional_id)
-        for batch, order in zip(sent.batches, chain(sent.orders, repeat(0)), strict=False):
+        for batch, order in zip(sent.batches, sent.orders, strict=True):
             if order in refused:
                 results.append(refused[order])
                 continue

@@ -64,7 +64,7 @@ class CommittedBatches(msgspec.Struct, frozen=True, array_like=True):
     offsets: list[int]
     refusal: Refusal | None = None
     later: list[int | Refusal] = []
-    """The results of the batches after a permanent refusal. Release 0.1.0 neither sends nor reads them."""
+    """The results of the batches after a permanent refusal."""
 
     @classmethod
     def of(cls, results: Iterable[int | Refusal]) -> Self:
@@ -201,8 +201,8 @@ class _Queue:
             finished += 1
         rest = sent[finished:]
         if not must_retry:
-            # A leader of release 0.1.0 stops at a refusal. Each of many invalid batches would make all later ones
-            # travel again.
+            # A refusal of the whole attempt fails only its first batch. If the rounds did not shrink, each such
+            # refusal would make all later batches travel again.
             self._max_batches = max(1, len(sent) // 2) if rest else min(2 * self._max_batches, ROUND_BATCHES)
         for pending in rest:
             pending.is_in_doubt |= must_retry or committed.refusal is None or not self.destination.stops_at_refusal

@@ -73,7 +73,7 @@ class ReadOptions(NamedTuple):
         partition = partition_for_key(self.key, len(topic.partitions))
         if cursor is None:
             return partition
-        # A node of release 0.3.0 ignores the option, and returns cursors of the whole topic.
+        # A call without the option returns cursors of the whole topic.
         before = [partition_for_key(self.key, len(cursor.positions))] if cursor.is_whole_topic else [*cursor.positions]
         if before != [partition]:
             raise KeyMovedError(

@@ -56,7 +56,7 @@ async def record_access_controls(directory: LogDirectory, controls: tuple[str, .
 
 
 def _has_recovery_folder(disk: Disk) -> bool:
-    """Release 0.1.0 records no access controls, but it creates this folder only with SASL or an authorizer.
+    """A node creates this folder only with SASL or an authorizer, so it shows them even if they are not recorded.
 
     A folder with other files is not the node's, and must not be removed.
     """

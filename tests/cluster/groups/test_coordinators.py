@@ -181,8 +181,6 @@ def test_a_coordinator_drops_offsets_of_deleted_topics_after_loading() -> None:
 
 @pytest.mark.parametrize("lives", [{}, {"t": 2}], ids=["deleted", "created-again"])
 def test_a_coordinator_deletes_the_offsets_that_its_predecessor_has_left(lives: dict[str, int]) -> None:
-    """It is not enough to hide them: a coordinator of release 0.1.0 would return them."""
-
     async def work(node: Node) -> None:
         await node.commit("t", 1000)
         await node.commit("other", 5)

@@ -66,7 +66,7 @@ def test_a_group_key_is_not_an_offset_key() -> None:
     assert not is_offset_key(encode_key(GroupMetadataKey(group="g")))
 
 
-def test_an_expiry_time_is_stored_in_the_version_that_kafka_and_release_0_1_0_read() -> None:
+def test_an_expiry_time_is_stored_in_the_version_that_kafka_reads() -> None:
     key, topic_id = OffsetCommitKey(group="g", topic="t"), UUID(int=9)
     value = OffsetCommitValue(offset=7, metadata="m", commit_timestamp=3, expire_timestamp=5)
     version_1 = struct.pack(">hqh1sqq", 1, 7, 1, b"m", 3, 5)

@@ -56,7 +56,7 @@ def test_a_node_keeps_its_logins_and_its_authorizer_unless_their_removal_is_allo
     assert "the cluster has ACLs, but this node does not enforce them" in start_and_stop(tmp_path)
 
 
-def test_the_data_of_a_release_without_that_record_is_protected(tmp_path: Path) -> None:
+def test_data_without_that_record_is_protected(tmp_path: Path) -> None:
     start_and_stop(tmp_path, LOGINS)
     version, payload = checkpoint.decode((tmp_path / META_FILE).read_bytes(), META_FILE)
     meta = msgspec.json.decode(payload)

@@ -167,7 +167,7 @@ def test_a_node_that_has_ignored_its_volume_keeps_its_data(variables: dict[str, 
         ({"KAFKA_LOG_DIRS": CONFLUENT}, False, OTTLA),
     ],
 )
-def test_of_two_folders_with_data_that_of_the_previous_release_wins(
+def test_of_two_folders_with_data_the_default_wins_unless_log_dirs_applies(
     variables: dict[str, str], is_translated: bool, log_dir: str
 ) -> None:
     container = Container(CONFLUENT)

@@ -70,8 +70,8 @@ async def test_the_coordinator_checks_the_rights_of_the_client(monkeypatch: pyte
         assert {call.args[0].principal for call in authorize.call_args_list} == {ANONYMOUS}
 
 
-async def test_the_client_must_call_a_coordinator_of_an_older_release_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_client_must_call_a_coordinator_itself_if_forwarding_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     async with two_groups() as (coordinator, stub):
-        unknown = InvalidRequestError("this release does not know GroupAdmin")
-        monkeypatch.setattr(coordinator.group_admin, "handle_rpc", Mock(side_effect=unknown))
+        refusal = InvalidRequestError("refused")
+        monkeypatch.setattr(coordinator.group_admin, "handle_rpc", Mock(side_effect=refusal))
         assert await error_codes(stub) == [ErrorCode.NOT_COORDINATOR] * 3

@@ -221,7 +221,7 @@ async def test_a_reader_of_a_keys_partition_ends_when_the_key_moves() -> None:
             await cluster.publish("elsewhere", key_text=key, partition=1)
             readers[key] = await Reader(cluster, OTHER, key_text=key, key_partition_only=True).catch_up()
             assert readers[key].values == ["chosen"]
-            # A node of release 0.3.0 returns the second kind.
+            # The second cursor is for the whole topic.
             cursors[key] = readers[key].cursor, (await snapshot(cluster, OTHER, key_text=key)).cursor
         await cluster.admin.create_partitions(TOPIC, 3)
         await cluster.publish("new", key_text=stays)
@@ -360,15 +360,9 @@ async def test_a_leader_that_is_cut_off_neither_judges_a_cursor_nor_keeps_its_re
         assert (await Reader(cluster, LEADER, cursor=cursor).end()).startswith("UNAVAILABLE")
 
 
-async def test_a_leader_of_the_previous_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    handle_rpc = PartitionLeaderClient.handle_rpc
-
-    async def ignore_new_fields(client: PartitionLeaderClient, query: Any) -> LeaderAnswer:
-        return await handle_rpc(client, msgspec.structs.replace(query, read_start=None))
-
-    async with running() as cluster:
-        monkeypatch.setattr(PartitionLeaderClient, "handle_rpc", ignore_new_fields)
-        assert f"UNAVAILABLE: the leader of {TOPIC}-0 runs release 0.2.0" in await Reader(cluster, OTHER).end()
+def test_a_leader_says_that_it_checks_continuity() -> None:
+    """A node of release 0.4.0 serves no `Read` otherwise."""
+    assert msgspec.to_builtins(LeaderAnswer())["checks_continuity"] is True
 
 
 async def test_mistakes_are_named() -> None:

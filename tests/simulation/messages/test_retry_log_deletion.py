@@ -379,7 +379,7 @@ async def test_a_log_that_is_being_deleted_refuses_the_records_of_any_client(mon
         deletions = HeldDeletions(monkeypatch)
         await lab.admin.delete_group(GROUP)
         await until(lambda: deletions.requests, LIMIT_S, "the request to delete the log")
-        # Like a worker of 0.1.0 that has lost its partition, this names no topic id.
+        # This names no topic id.
         with pytest.raises(ClientError, match="is being deleted"):
             await lab.append(LOG, COPY)
         deletions.release()

@@ -26,6 +26,7 @@ def contents_of(*marks: RetryLogRecord) -> PartitionContents:
     [
         ((CLAIM, COPY, RESOLVED), None),
         ((CLAIM, CLAIM, COPY), None),
+        ((CLAIM._replace(group=""), COPY, RESOLVED), None),
         ((CLAIM, COPY, CLAIM, RESOLVED), KeepReason.RECORDS_WAIT),
         ((CLAIM, COPY, CLAIM._replace(source="recreated")), KeepReason.RECORDS_WAIT),
         ((CLAIM._replace(group="shipping"),), KeepReason.OTHER_RECORDS),

@@ -48,7 +48,7 @@ def flush_later(partition: Partition) -> None:
 def sent(*names: str) -> PublishBatches:
     """Return one request for each name, with that name as its only record."""
     batches = [batch(each.encode(), producer_id=id_of(each), base_sequence=0) for each in names]
-    return PublishBatches(ANYBODY, "t", 0, 100, batches)
+    return PublishBatches(ANYBODY, "t", 0, 100, batches, orders=[0] * len(batches))
 
 
 def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
@@ -72,7 +72,7 @@ async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
     partition = leading()
     leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
     first, other = (
-        PublishBatches(ANYBODY, "t", 0, 100, [batch(value, producer_id=id_of("used"), base_sequence=0)])
+        PublishBatches(ANYBODY, "t", 0, 100, [batch(value, producer_id=id_of("used"), base_sequence=0)], orders=[0])
         for value in (b"one", b"two")
     )
     partition.on_append.add(lambda: flush(partition))
@@ -84,23 +84,16 @@ async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
     assert values_of(partition.log) == [b"one"]
 
 
-@pytest.mark.parametrize(
-    ("orders", "stored"),
-    [
-        pytest.param((0, 1, 2, 1, 0), [b"a", b"b", b"d"], id="two streams and a call"),
-        pytest.param((), [b"a"], id="from release 0.1.0"),
-    ],
-)
-async def test_a_refusal_stops_only_the_batches_of_its_order(orders: tuple[int, ...], stored: list[bytes]) -> None:
+async def test_a_refusal_stops_only_the_batches_of_its_order() -> None:
     partition = leading()
     leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
     partition.on_append.add(lambda: flush(partition))
     first, *later = sent("a", "b", "c", "d").batches
     reused = batch(b"other", producer_id=id_of("a"), base_sequence=0)
-    committed = await leader.handle_rpc(replace(sent(), batches=[first, reused, *later], orders=orders))
+    committed = await leader.handle_rpc(replace(sent(), batches=[first, reused, *later], orders=(0, 1, 2, 1, 0)))
     refusal = committed.refusal
-    assert committed.results == ([0, refusal, 1, refusal, 2] if orders else [0, *[refusal] * 4])
-    assert values_of(partition.log) == stored
+    assert committed.results == [0, refusal, 1, refusal, 2]
+    assert values_of(partition.log) == [b"a", b"b", b"d"]
 
 
 async def test_a_producer_cannot_take_the_request_id_of_somebody_else() -> None:
@@ -184,9 +177,9 @@ async def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -
     partition.on_append.add(writes)
     partition.on_append.add(lambda: flush(partition))
     batches = [batch(*[b"v"] * count, producer_id=id_of(str(count)), base_sequence=0) for count in range(1, 9)]
-    committed = await leader.handle_rpc(PublishBatches(ANYBODY, "t", 0, 100, batches[:7]))
+    committed = await leader.handle_rpc(PublishBatches(ANYBODY, "t", 0, 100, batches[:7], orders=[0] * 7))
     assert (committed, writes.call_count) == (CommittedBatches([0, 1, 3, 6, 10, 15, 21]), 1)
-    again = PublishBatches(ANYBODY, "t", 0, 100, [batches[7], batches[2], batches[7]])
+    again = PublishBatches(ANYBODY, "t", 0, 100, [batches[7], batches[2], batches[7]], orders=[0] * 3)
     assert await leader.handle_rpc(again) == CommittedBatches([28, 3, 28])
     assert partition.log.log_end_offset == 36
 

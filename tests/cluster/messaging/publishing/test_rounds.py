@@ -37,7 +37,7 @@ class Leader:
         self.attempts: list[list[str]] = []
         self.log: list[str] = []
         self.failures = 0
-        self.hangs = self.is_replaced = self.is_release_0_1 = False
+        self.hangs = self.is_replaced = self.refuses_attempts = False
         self.commit_s = COMMIT_S
 
     def submit(self, batch: str, max_wait_s: float = 30, order: PublishOrder | None = None) -> Outcome:
@@ -48,6 +48,8 @@ class Leader:
 
     async def attempt(self, batches: Sequence[str], orders: Sequence[int], timeout_s: float) -> CommittedBatches:
         self.attempts.append(list(batches))
+        if self.refuses_attempts:
+            raise BatchTooLargeError(batches[0])
         if self.hangs:
             await asyncio.sleep(timeout_s)
             raise PeerGoneError("no answer")
@@ -63,8 +65,6 @@ class Leader:
             results.append(refused.get(order, len(self.log)))
             if order not in refused:
                 self.log.append(batch)
-            elif self.is_release_0_1:
-                break
         return CommittedBatches.of(results)
 
 
@@ -120,11 +120,10 @@ async def test_an_order_has_no_gap_where_nobody_waits_for_a_batch(rounds: Publis
 
 
 @with_rounds
-async def test_an_old_leader_gets_the_batches_after_a_refusal_again_but_not_many_times(rounds: PublishRounds) -> None:
-    leader = Leader(rounds)
-    leader.is_release_0_1 = True
-    results = await asyncio.gather(*(leader.submit(batch) for batch in "!a" * 200))
-    assert [result if isinstance(result, int) else str(result) for result in results[-4:]] == ["!", 198, "!", 199]
+async def test_the_batches_of_a_refused_attempt_are_sent_again_but_not_many_times(rounds: PublishRounds) -> None:
+    leader, batches = Leader(rounds), [str(number) for number in range(400)]
+    leader.refuses_attempts = True
+    assert [str(error) for error in await asyncio.gather(*map(leader.submit, batches))] == batches
     assert sum(map(len, leader.attempts)) < 4 * 400
 
 

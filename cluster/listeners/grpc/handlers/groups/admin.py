@@ -2,7 +2,7 @@
 
 A node first answers a call itself, and then asks the coordinators about the groups for which it got NOT_COORDINATOR.
 It asks only once, because a repeated deletion would report that the group does not exist. If a coordinator does not
-answer, or runs release 0.2.0, which lacks the request, the client gets NOT_COORDINATOR.
+answer, the client gets NOT_COORDINATOR.
 
 The guards of the client's listener check the request and filter the response. The coordinator checks the client's right
 for the group again.
