@@ -118,6 +118,7 @@ COMMANDS = {
     "ottla topics reassignments": Recommended("ottla topics reassignments"),
     # Groups, their retries and their dead letters.
     "ottla groups describe {}": Recommended("ottla groups describe billing"),
+    "ottla groups list": Recommended("ottla groups list"),
     "ottla groups delete-offsets {} {}": Recommended(
         "ottla groups delete-offsets billing --topic gone --topic lost",
         f"{STATES}::test_commands_recommended_by_a_group_diagnosis_work",
