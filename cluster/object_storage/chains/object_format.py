@@ -1,16 +1,30 @@
-"""The format of an object with records: a manifest, and then chunks. Pure.
+"""The format of the objects in which a store keeps the records of a partition. Pure.
 
-A chunk is record batches, followed by the aborted transactions that overlap them. The manifest lists the object's
-chunks, and before them everything else in the chain. It stays small because FAN_OUT entries of one level become one
-entry of the next, which refers to an older manifest. The name has the manifest's digest, and the manifest has the
-checksums of the chunks.
+A chunk is the unit of a download: record batches, followed by the aborted transactions that overlap them. An object is
+a manifest and then its chunks. A chain is a series of objects, each of which begins at the offset where the last ended.
 
-The manifest begins with a nonce, so no key is written twice: a repeated or late upload could damage one that is in use.
+    object:    | manifest | chunk | chunk | ...
+    manifest:  | version | nonce | entries |
+    chunk:     | batches | aborted transactions |
+
+A manifest lists the whole chain up to the end of its object, so a reader needs only the newest object to find any
+offset. An entry of level 0 describes one chunk. To keep manifests small, FAN_OUT entries of one level are replaced by a
+summary: one entry of the next level, which names the older object whose manifest still has them. If each object has one
+chunk of ten offsets, the manifest of the 18th has these entries:
+
+    level  offsets     object
+    1      [0, 160)    16th    a summary: the manifest of that object lists the 16 chunks
+    0      [160, 170)  17th    a chunk of that object
+    0      [170, 180)  ""      a chunk of this object
+
+An object's name contains the digest of its manifest, and the manifest has the checksums of the chunks, so the name
+verifies all of the object. That is also why a manifest cannot contain its own object's name: decoding fills it in.
+
+The nonce makes each name unique, so no key is written twice: a repeated or late upload could damage one that is in use.
 """
 
 from collections.abc import Sequence
 from hashlib import blake2b
-from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 import msgspec
@@ -27,30 +41,48 @@ from ottla.records.transactions import AbortedBatches, AbortedTransaction
 
 FAN_OUT = 16
 TOP_LEVEL = 100
+"""The level of a summary of a whole chain. No entry of a manifest reaches it."""
 NONCE_BYTES = 8
 _VERSION = b"\x01"
 
 
 class Chunk(NamedTuple):
-    """The batches of the offsets [base_offset, end_offset); the first one may begin earlier. Use `of`."""
+    """The batches of the offsets [base_offset, end_offset). The first batch may begin before `base_offset`.
+
+    Create one with `of`, which computes the fields that follow from the batches.
+    """
 
     base_offset: int
     end_offset: int
     max_timestamp: int
     append_ms: int
+    """No record was appended later than this."""
     records_end: int
+    """The end of the last batch that is neither a marker nor aborted; 0 if there is no such batch."""
     batches: memoryview
     aborted: list[AbortedTransaction]
     crc: int
 
     @classmethod
     def of(cls, offsets: range, append_ms: int, batches: memoryview, aborted: list[AbortedTransaction]) -> "Chunk":
-        """Describe one read of a log."""
-        headers, skipped = [header for _, header in iter_headers(batches)], AbortedBatches(aborted)
-        max_timestamp = max(header.max_timestamp for header in headers)
-        ends = (header.next_offset for header in reversed(headers) if not header.is_control and header not in skipped)
-        crc = crc32c(msgspec.msgpack.encode(aborted), crc32c(batches))
-        return cls(offsets.start, offsets.stop, max_timestamp, append_ms, next(ends, 0), batches, aborted, crc)
+        """Return the chunk for batches that were read from a log, and for the aborted transactions among them."""
+        headers = [header for _, header in iter_headers(batches)]
+        aborted_batches = AbortedBatches(aborted)
+        records_end = 0
+        for header in reversed(headers):
+            if not header.is_control and header not in aborted_batches:
+                records_end = header.next_offset
+                break
+        return cls(
+            base_offset=offsets.start,
+            end_offset=offsets.stop,
+            max_timestamp=max(header.max_timestamp for header in headers),
+            append_ms=append_ms,
+            records_end=records_end,
+            batches=batches,
+            aborted=aborted,
+            crc=crc32c(msgspec.msgpack.encode(aborted), crc32c(batches)),
+        )
 
     @classmethod
     def without_records(cls, offsets: range, append_ms: int = 0) -> "Chunk":
@@ -58,7 +90,7 @@ class Chunk(NamedTuple):
         return cls.of(offsets, append_ms, memoryview(batch_without_records(offsets[-1], -1)), [])
 
     def part(self, offsets: range) -> "Chunk":
-        """Return the batches that overlap some of its offsets."""
+        """Return a chunk for some of this one's offsets, with the batches that overlap them."""
         if offsets == range(self.base_offset, self.end_offset):
             return self
         data, end_offset = bytearray(), offsets.start
@@ -67,125 +99,152 @@ class Chunk(NamedTuple):
                 data += self.batches[position : position + header.size]
                 end_offset = header.next_offset
         if end_offset < offsets.stop:
+            # No batch has the last offset, so an empty one lets readers continue after it.
             data += batch_without_records(offsets[-1], -1)
         aborted = [transaction for transaction in self.aborted if transaction.first_offset < offsets.stop]
         return self.of(offsets, self.append_ms, memoryview(data), aborted)
 
     @classmethod
     def joined(cls, chunks: Sequence["Chunk"]) -> "Chunk":
-        """Return the first of some adjacent chunks as one, as far as they agree about their aborted transactions.
+        """Join adjacent chunks into one. It ends before the first chunk that disagrees with the one before it.
 
-        A chunk's list holds for its own batches alone: after an unclean election, it may name a marker that is lost, or
-        a later one that has replaced it. The producer's batches in between belong to other transactions.
+        Two chunks disagree if they list different aborted transactions across their boundary. That can happen after an
+        unclean election: one list may name a marker that is lost, or a later one that has replaced it. The producer's
+        batches in between belong to other transactions, so each list holds only for the batches of its own chunk.
         """
-        chunks = [chunks[0], *(later for _, later in takewhile(_agree, pairwise(chunks)))]
-        if len(chunks) == 1:
-            return chunks[0]
-        aborted = {transaction for chunk in chunks for transaction in chunk.aborted}
+        run = [chunks[0]]
+        for chunk in chunks[1:]:
+            if not _agree_at_boundary(run[-1], chunk):
+                break
+            run.append(chunk)
+        if len(run) == 1:
+            return run[0]
+        aborted = {transaction for chunk in run for transaction in chunk.aborted}
         return cls.of(
-            range(chunks[0].base_offset, chunks[-1].end_offset),
-            max(chunk.append_ms for chunk in chunks),
-            memoryview(b"".join(chunk.batches for chunk in chunks)),
+            range(run[0].base_offset, run[-1].end_offset),
+            max(chunk.append_ms for chunk in run),
+            memoryview(b"".join(chunk.batches for chunk in run)),
             sorted(aborted, key=lambda transaction: (transaction.first_offset, transaction)),
         )
 
 
-def _agree(pair: tuple[Chunk, Chunk]) -> bool:
-    earlier, later = pair
-    continued = {transaction for transaction in earlier.aborted if transaction.last_offset >= later.base_offset}
-    return continued == {transaction for transaction in later.aborted if transaction.first_offset < later.base_offset}
+def _agree_at_boundary(earlier: Chunk, later: Chunk) -> bool:
+    boundary = later.base_offset
+    ending_after = {transaction for transaction in earlier.aborted if transaction.last_offset >= boundary}
+    begun_before = {transaction for transaction in later.aborted if transaction.first_offset < boundary}
+    return ending_after == begun_before
 
 
 def summary(name: str, entries: Sequence[ManifestEntry], level: int = TOP_LEVEL) -> ManifestEntry:
-    """Return one entry for the last entries of an object's manifest."""
+    """Return one entry that stands for several. They are the last ones in the manifest of the object `name`."""
     first, last = entries[0], entries[-1]
-    largest = (
-        max(entry.max_timestamp for entry in entries),
-        max(entry.append_ms for entry in entries),
-        max(entry.records_end for entry in entries),
+    return ManifestEntry(
+        name=name,
+        base_offset=first.base_offset,
+        end_offset=last.end_offset,
+        start_byte=first.start_byte,
+        end_byte=last.end_byte,
+        max_timestamp=max(entry.max_timestamp for entry in entries),
+        append_ms=max(entry.append_ms for entry in entries),
+        records_end=max(entry.records_end for entry in entries),
+        level=level,
     )
-    return ManifestEntry(name, first.base_offset, last.end_offset, first.start_byte, last.end_byte, *largest, level)
+
+
+def _with_summaries(manifest: Sequence[ManifestEntry]) -> list[ManifestEntry]:
+    """Return a manifest's entries for the next one to begin with: each full level is replaced by its summary."""
+    entries, level = list(manifest), 0
+    while (count := sum(entry.level == level for entry in entries)) >= FAN_OUT:
+        # Levels fall towards the end of a manifest, so these entries are the last. Their summary may fill its level.
+        level += 1
+        entries[-count:] = [summary(manifest[-1].name, entries[-count:], level)]
+    return entries
 
 
 def encode_object(
     previous: Sequence[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int, nonce: bytes
 ) -> tuple[list[ManifestEntry], list[Buffer]]:
-    """Return the manifest and the parts of a chain's next object, given the entries of the last manifest."""
-    entries, level = list(previous), 0
-    while (count := sum(entry.level == level for entry in entries)) >= FAN_OUT:
-        level += 1
-        entries[-count:] = [summary(previous[-1].name, entries[-count:], level)]
+    """Encode a chain's next object. `previous` is the manifest of its newest object, and empty for a new chain.
+
+    Returns the entries of the new manifest, of which the last has the object's name, and the buffers to upload.
+    """
+    entries = _with_summaries(previous)
     parts: list[Buffer] = []
-    position, byte = 0, previous[-1].end_byte if previous else 0
-    for base, end, max_timestamp, append_ms, records_end, batches, aborted, crc in chunks:
-        assert not entries or entries[-1].end_offset == base, "an upload begins where the chain ends (KAFKA-16511)"
-        parts += batches, msgspec.msgpack.encode(aborted)
-        size = len(batches) + len(parts[-1])
-        entries.append(
-            ManifestEntry(
-                name="",
-                base_offset=base,
-                end_offset=end,
-                start_byte=byte,
-                end_byte=byte + len(batches),
-                max_timestamp=max_timestamp,
-                append_ms=append_ms,
-                records_end=records_end,
-                level=0,
-                position=position,
-                stored_bytes=size,
-                crc=crc,
-            )
+    position = 0  # In this object, after the manifest.
+    chain_bytes = previous[-1].end_byte if previous else 0  # Counts only batches, but those of the whole chain.
+    for chunk in chunks:
+        is_adjacent = not entries or entries[-1].end_offset == chunk.base_offset
+        assert is_adjacent, "an upload begins where the chain ends (KAFKA-16511)"
+        aborted = msgspec.msgpack.encode(chunk.aborted)
+        parts += chunk.batches, aborted
+        entry = ManifestEntry(
+            name="",
+            base_offset=chunk.base_offset,
+            end_offset=chunk.end_offset,
+            start_byte=chain_bytes,
+            end_byte=chain_bytes + len(chunk.batches),
+            max_timestamp=chunk.max_timestamp,
+            append_ms=chunk.append_ms,
+            records_end=chunk.records_end,
+            level=0,
+            position=position,
+            stored_bytes=len(chunk.batches) + len(aborted),
+            crc=chunk.crc,
         )
-        position, byte = position + size, byte + len(batches)
+        entries.append(entry)
+        position += entry.stored_bytes
+        chain_bytes = entry.end_byte
     assert len(nonce) == NONCE_BYTES, nonce
     manifest = _VERSION + nonce + msgspec.msgpack.encode(entries)
+    previous_name = ObjectName.parse(previous[-1].name) if previous else None
     name = ObjectName(
         base_offset=chunks[0].base_offset,
         end_offset=chunks[-1].end_offset,
         leader_epoch=leader_epoch,
         manifest_bytes=len(manifest),
         size_bytes=len(manifest) + position,
-        previous=last.digest if previous and (last := ObjectName.parse(previous[-1].name)) else NO_PREVIOUS,
+        previous=previous_name.digest if previous_name else NO_PREVIOUS,
         digest=digest(manifest),
     )
-    return _named(entries, name), [manifest, *parts]
+    return _with_own_name(entries, name), [manifest, *parts]
 
 
 def check_manifest(data: memoryview, name: ObjectName, label: str) -> None:
-    """Raise DamagedObjectError unless this is the start of the object with that name."""
+    """Raise DamagedObjectError unless this is the manifest of the object `name`. Errors call the object `label`."""
     if not data or digest(data) != name.digest:
         raise damaged(label, "its manifest")
 
 
 def decode_manifest(data: memoryview, name: ObjectName, label: str) -> list[ManifestEntry]:
-    """Decode the start of an object. Raises DamagedObjectError, UnknownFormatError."""
+    """Return the entries of an object's manifest. Raises DamagedObjectError, UnknownFormatError."""
     check_manifest(data, name, label)
     formats.MANIFEST.check(data[0], label)
     try:
-        return _named(msgspec.msgpack.decode(data[1 + NONCE_BYTES :], type=list[ManifestEntry]), name)
+        entries = msgspec.msgpack.decode(data[len(_VERSION) + NONCE_BYTES :], type=list[ManifestEntry])
     except msgspec.MsgspecError as error:
         raise damaged(label, "its manifest") from error
+    return _with_own_name(entries, name)
 
 
 def decode_chunk(data: memoryview, entry: ManifestEntry, label: str) -> Chunk:
-    """Decode a chunk. Raises DamagedObjectError."""
-    part, size = f"the offsets {entry.base_offset} to {entry.end_offset - 1}", entry.end_byte - entry.start_byte
+    """Decode the chunk that an entry of level 0 describes. Raises DamagedObjectError."""
+    part = f"the offsets {entry.base_offset} to {entry.end_offset - 1}"
+    batch_bytes = entry.end_byte - entry.start_byte
     if len(data) != entry.stored_bytes or crc32c(data) != entry.crc:
         raise damaged(label, part)
     try:
-        aborted = msgspec.msgpack.decode(data[size:], type=list[AbortedTransaction])
+        aborted = msgspec.msgpack.decode(data[batch_bytes:], type=list[AbortedTransaction])
     except msgspec.MsgspecError as error:
         raise damaged(label, part) from error
     return Chunk(
-        entry.base_offset,
-        entry.end_offset,
-        entry.max_timestamp,
-        entry.append_ms,
-        entry.records_end,
-        data[:size],
-        aborted,
-        entry.crc,
+        base_offset=entry.base_offset,
+        end_offset=entry.end_offset,
+        max_timestamp=entry.max_timestamp,
+        append_ms=entry.append_ms,
+        records_end=entry.records_end,
+        batches=data[:batch_bytes],
+        aborted=aborted,
+        crc=entry.crc,
     )
 
 
@@ -199,6 +258,7 @@ def damaged(label: str, part: str) -> DamagedObjectError:
     return DamagedObjectError(f"{label} is truncated or damaged in {part}")
 
 
-def _named(entries: list[ManifestEntry], name: ObjectName) -> list[ManifestEntry]:
+def _with_own_name(entries: list[ManifestEntry], name: ObjectName) -> list[ManifestEntry]:
+    """Fill in an object's name in the entries of its own chunks, which are stored without one."""
     text = str(name)
     return [entry if entry.name else replace(entry, name=text) for entry in entries]
