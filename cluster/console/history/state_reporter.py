@@ -13,14 +13,7 @@ from ottla.cluster.console.history.messages import (
     TrafficRates,
 )
 from ottla.cluster.console.history.observed_node import ObservedNode
-from ottla.cluster.console.history.sampler import (
-    NODE,
-    TOPIC_HIGH_WATERMARKS,
-    TRAFFIC,
-    NodeColumn,
-    NodeSampler,
-    read_traffic,
-)
+from ottla.cluster.console.history.sampler import NODE, TRAFFIC, NodeColumn, NodeSampler, TopicColumn, read_traffic
 from ottla.cluster.console.history.series import SeriesKey
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.process import ProcessFacts, process_facts
@@ -68,7 +61,7 @@ class StateReporter:
         followers: dict[int, FollowerLag] = {}
         topics, logs_bytes = {}, 0
         async for topic, partitions in in_slices(by_topic.items(), 20):
-            before = self._sampler.sample_at(SeriesKey("topic", topic), before_s)[TOPIC_HIGH_WATERMARKS:]
+            before = self._sampler.sample_at(SeriesKey("topic", topic), before_s)[TopicColumn.HIGH_WATERMARKS :]
             replicas = {
                 partition.identity.partition: self._replica(partition, before, followers)
                 async for partition in in_slices(partitions, 40)

@@ -8,7 +8,7 @@ from typing import Annotated, NamedTuple
 from msgspec import Meta
 
 from ottla.cluster.console.history.messages import KEYS_MAX, POINTS_MAX, GetSamples, SampleGrid
-from ottla.cluster.console.history.sampler import NODE, TOPIC_HIGH_WATERMARKS
+from ottla.cluster.console.history.sampler import NODE, TopicColumn
 from ottla.cluster.console.history.series import HOUR_S, SeriesKey
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupHistory, GroupSummary
@@ -83,7 +83,7 @@ class ClusterHistories:
                 break
             if topic is not None:
                 keys.append(SeriesKey("offsets", name, group))
-                values += 2 * len(topic.partitions) + TOPIC_HIGH_WATERMARKS
+                values += 2 * len(topic.partitions) + TopicColumn.HIGH_WATERMARKS
         grid = _grid_for(state, range_s, values)
         compute = partial(self._lag_history, keys, grid)
         return await self._lags.get_result((tuple(keys), range_s), grid.last_s, compute)

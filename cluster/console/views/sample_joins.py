@@ -13,10 +13,9 @@ from ottla.cluster.console.history.sampler import (
     COARSE_STEP_S,
     FIRST_BUCKET,
     RECENT_S,
-    TOPIC_HIGH_WATERMARKS,
-    TOPIC_SIZE,
     TRAFFIC,
     NodeColumn,
+    TopicColumn,
 )
 from ottla.cluster.console.history.series import HOUR_S, STEPS_S, UNKNOWN
 from ottla.common.histogram import Durations
@@ -94,7 +93,7 @@ def topic_point(nodes: NodeSamples, index: int, step_s: int) -> list[float | Non
     amounts = (
         sum(max(later[column] - earlier[column], 0) for earlier, later in pairs) for column in range(len(TRAFFIC))
     )
-    return [*(round(amount / step_s, 1) for amount in amounts), sum(later[TOPIC_SIZE] for _, later in pairs)]
+    return [*(round(amount / step_s, 1) for amount in amounts), sum(later[TopicColumn.SIZE] for _, later in pairs)]
 
 
 def newest_offsets(nodes: NodeSamples, index: int, first_column: int = 0) -> list[float]:
@@ -121,7 +120,10 @@ class LagJoin:
 
     def next_point(self, index: int) -> LagPoint | None:
         """Return the point at the next time, from the partitions for which both offsets are known."""
-        ends, offsets = newest_offsets(self._topic, index, TOPIC_HIGH_WATERMARKS), newest_offsets(self._offsets, index)
+        ends, offsets = (
+            newest_offsets(self._topic, index, TopicColumn.HIGH_WATERMARKS),
+            newest_offsets(self._offsets, index),
+        )
         known = {number: pair for number, pair in enumerate(zip(ends, offsets, strict=False)) if UNKNOWN not in pair}
         lag = consumed = produced = 0.0
         for number, (end, offset) in known.items():

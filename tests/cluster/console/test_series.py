@@ -4,7 +4,7 @@ import pytest
 
 from ottla.cluster.console.history import series
 from ottla.cluster.console.history.messages import POINTS_MAX
-from ottla.cluster.console.history.sampler import FIRST_BUCKET, LAST_BUCKET, TOPIC_HIGH_WATERMARKS
+from ottla.cluster.console.history.sampler import FIRST_BUCKET, LAST_BUCKET, TopicColumn
 from ottla.cluster.console.history.series import HOUR_S, UNKNOWN, SampleSeries, SeriesKey, SeriesStore
 from ottla.cluster.console.views.sample_joins import LagJoin, LagPoint, choose_grid, node_point, topic_point
 
@@ -95,7 +95,7 @@ def test_a_recreated_topic_has_no_negative_rate() -> None:
 
 def test_the_lag_survives_a_change_of_leader_and_coordinator() -> None:
     def ends(*offsets: float) -> list[float]:
-        return [*[0.0] * TOPIC_HIGH_WATERMARKS, *offsets]
+        return [*[0.0] * TopicColumn.HIGH_WATERMARKS, *offsets]
 
     topic = [[ends(10, 100), [], []], [ends(9, 100), ends(30, 100), ends(35, 100)]]
     offsets: list[list[list[float]]] = [[[4, UNKNOWN], [], []], [[], [20, 90], []]]
