@@ -6,6 +6,7 @@ All requests share one connection to each node. The user is in the metadata of e
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, cast
 
 import grpc
@@ -20,16 +21,16 @@ from ottla.cluster.peers.tls_detection import listens_with_tls
 from ottla.cluster.security.caller import CALLER_KEY, Caller
 
 DETECTION_S = 0.3
-_KINDS_OF_CALLS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
+"""How long a peer may take to show whether it listens with TLS."""
 
 
 class PeerConnections:
-    """Owns the worker's connections."""
+    """Keeps one channel to the peer listener of each node, for all requests of the console's worker."""
 
     def __init__(self, access: PeerAccess | None = None) -> None:
         self.bootstrap: list[str] = []
-        """The addresses of all peer listeners. The list changes in place."""
-        self._access = access or PeerAccess(-1, "", [], None)
+        """The addresses of all peer listeners. The list changes in place, so whoever holds it sees new nodes."""
+        self._access = access or PeerAccess(node_id=-1, cluster_id="", peers=[], certificate=None)
         self._channels: dict[PeerListener, grpc.aio.Channel] = {}
         self._plain: set[PeerListener] = set()
         """The peers that listen without TLS, while the cluster changes to TLS."""
@@ -43,7 +44,9 @@ class PeerConnections:
         self._access = access
         self.bootstrap[:] = [peer.address for peer in access.peers]
         if access.certificate is not None and access.certificate.migrates:
-            await asyncio.gather(*(self._detect_tls(peer) for peer in access.peers if not self._is_connected(peer)))
+            # While the cluster changes to TLS, a peer without a connection may have restarted with or without it.
+            unconnected = [peer for peer in access.peers if not self._is_connected(peer)]
+            await asyncio.gather(*(self._detect_tls(peer) for peer in unconnected))
 
     def find_peer(self, address: str) -> PeerListener:
         """Return the node with this address. Raises NoBrokerError."""
@@ -78,17 +81,22 @@ class PeerConnections:
         return peer in self._channels and self._channels[peer].get_state() is grpc.ChannelConnectivity.READY
 
     async def _detect_tls(self, peer: PeerListener) -> None:
+        """Find out whether a peer listens with TLS, and drop its channel if that has changed."""
         # The calls to a node that does not answer fail anyway, and the next request asks it again.
         with suppress(PeerGoneError, TimeoutError):
             async with asyncio.timeout(DETECTION_S):
                 is_plain = not await listens_with_tls(Peer(peer.node_id, peer.address))
-            if is_plain != (peer in self._plain):
-                self._plain ^= {peer}
+            was_plain = peer in self._plain
+            if is_plain:
+                self._plain.add(peer)
+            else:
+                self._plain.discard(peer)
+            if is_plain != was_plain:
                 self._channels.pop(peer, None)
 
 
 class ForwardingChannels:
-    """Implements BrokerChannels for the clients of one request."""
+    """Gives the SDK's clients of one request channels that name its user. Implements BrokerChannels."""
 
     def __init__(self, connections: PeerConnections, caller: Caller) -> None:
         self._connections = connections
@@ -101,35 +109,46 @@ class ForwardingChannels:
 
 
 class _ForwardingChannel:
-    """Stands in for a channel of `grpc.aio`. Closing it ends its own calls, and leaves the connection open."""
+    """Stands in for a channel of `grpc.aio`, and makes its calls on the shared channel to a peer.
+
+    Closing it ends its own calls, and leaves the connection open.
+    """
 
     def __init__(self, connections: PeerConnections, peer: PeerListener, caller: bytes) -> None:
         self._connections = connections
         self._peer = peer
         self._caller = caller
         self._calls: dict[grpc.aio.Call, grpc.aio.Channel] = {}
-        """A replaced channel closes itself when nothing refers to it any more, which must wait for its calls."""
+        """The open calls, each with its shared channel. A channel that was replaced closes itself when nothing refers
+        to it any more, so this reference keeps it open until its calls have ended.
+        """
         self._is_closed = False
 
-    def __getattr__(self, kind: str) -> Any:
-        """Return `unary_unary` and its relatives, with which a stub creates its methods."""
-        if kind not in _KINDS_OF_CALLS:
-            raise AttributeError(kind)
+    # A generated stub creates each of its methods with one of these four.
 
-        def method(*names: Any, **codecs: Any) -> Callable[..., Any]:
-            def start_call(*request: Any, **options: Any) -> Any:
-                if self._is_closed:
-                    raise ClosedError("this client was closed")
-                channel = self._connections.channel_to(self._peer)
-                options["metadata"] = (*self._connections.greeting_for(self._peer), (CALLER_KEY, self._caller))
-                call = getattr(channel, kind)(*names, **codecs)(*request, **options)
-                self._calls[call] = channel
-                call.add_done_callback(self._calls.pop)
-                return call
+    def unary_unary(self, path: str, **codecs: Any) -> Callable[..., Any]:
+        return partial(self._start_call, "unary_unary", path, codecs)
 
-            return start_call
+    def unary_stream(self, path: str, **codecs: Any) -> Callable[..., Any]:
+        return partial(self._start_call, "unary_stream", path, codecs)
 
-        return method
+    def stream_unary(self, path: str, **codecs: Any) -> Callable[..., Any]:
+        return partial(self._start_call, "stream_unary", path, codecs)
+
+    def stream_stream(self, path: str, **codecs: Any) -> Callable[..., Any]:
+        return partial(self._start_call, "stream_stream", path, codecs)
+
+    def _start_call(self, kind: str, path: str, codecs: dict[str, Any], *request: Any, **options: Any) -> Any:
+        if self._is_closed:
+            raise ClosedError("this client was closed")
+        # Each call looks the channel up, because it may have been replaced since the stub was created.
+        channel = self._connections.channel_to(self._peer)
+        method = getattr(channel, kind)(path, **codecs)
+        options["metadata"] = (*self._connections.greeting_for(self._peer), (CALLER_KEY, self._caller))
+        call = method(*request, **options)
+        self._calls[call] = channel
+        call.add_done_callback(self._calls.pop)
+        return call
 
     async def close(self) -> None:
         self._is_closed = True
