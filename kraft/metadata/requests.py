@@ -1,5 +1,7 @@
-"""The requests to the active controller: from brokers over the peer RPC (`ControllerRequest`), or from its own I/O
-layer (`InternalRequest`, never accepted from the network).
+"""The requests to the active controller.
+
+A `ControllerRequest` comes from a broker, over the peer RPC. An `InternalRequest` comes from the controller's own I/O
+layer, and is never accepted from the network. The docstring of each request names its reply, which is in `replies.py`.
 """
 
 from collections.abc import Mapping
@@ -67,12 +69,15 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
 
 
 class DiscardLogs(_Request, frozen=True, tag="discard_logs"):
-    """Takes followers out of their ISRs and ELRs, before they copy their logs again. Reply: LogsDiscarded."""
+    """Announces that a follower will discard some logs and copy them again. Reply: LogsDiscarded.
+
+    The controller takes it out of their ISRs and eligible leader replicas (ELRs), so that no election counts on it.
+    """
 
     node_id: int
     broker_epoch: int
     partitions: tuple[tuple[UUID, int, int], ...]
-    """Each topic id and number, with the partition epoch in which the follower has decided that."""
+    """For each log: the topic id, the partition, and the partition epoch in which the follower has decided this."""
 
 
 class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
@@ -89,7 +94,7 @@ class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
     wall_ms: int = -1
     """Its wall clock, in milliseconds since the epoch."""
     asks_to_stop: bool = False
-    """The broker continues to serve until a reply has no `stop_obstacle`."""
+    """The broker wants to stop as soon as that is safe. It continues to serve until a reply has no `stop_obstacle`."""
     measurements: Measurements = Measurements()
     is_intact: bool | None = None
     """Whether none of its replicas waits for a repair; None if the heartbeat does not say."""
@@ -133,16 +138,20 @@ class DeleteTopics(_Request, frozen=True, tag="delete_topics"):
 
 
 class _RetryLogRequest(_Request, frozen=True):
-    """The controller refuses it from a former coordinator, and if the log was closed or opened in the meantime."""
+    """The base of the requests with which a group's coordinator changes a retry log, the topic of records to retry.
+
+    The controller refuses one from a former coordinator, and if the log was closed or opened in the meantime.
+    """
 
     name: str
     topic_id: UUID
     closure_version: int
+    """How often the log was closed or opened again, as far as the sender knows."""
     coordinator: CoordinatorEpoch
 
 
 class CloseRetryLog(_RetryLogRequest, frozen=True, tag="close_retry_log"):
-    """Lets a retry log refuse appends, or accept them again. Reply: Done."""
+    """Closes a retry log, so that it refuses appends, or opens it again. Reply: Done."""
 
     is_closed: bool
 
@@ -205,12 +214,13 @@ class DeleteAcls(_Request, frozen=True, tag="delete_acls"):
 
 
 class ScramChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Sets a user's credential for one mechanism, or deletes it with None."""
+    """Sets or deletes a user's credential for one mechanism."""
 
     user: str
     """The name without `User:`."""
     mechanism: ScramMechanism
     credential: ScramCredential | None = None
+    """None deletes it."""
 
 
 class AlterUserScramCredentials(_Request, frozen=True, tag="alter_scram_credentials"):
@@ -228,7 +238,7 @@ class IsrMember(Struct, frozen=True, array_like=True):
 
     node_id: int
     broker_epoch: int = -1
-    """The incarnation that the leader saw catch up (KIP-903). -1 is accepted for a member that is in the ISR."""
+    """The epoch of the process that the leader saw catch up (KIP-903). It may be -1 if the member is in the ISR."""
 
 
 class IsrProposal(Struct, frozen=True, kw_only=True):
@@ -279,17 +289,25 @@ class ReplicaLog(Struct, frozen=True, omit_defaults=True):
         """
         if other.end.offset <= self.start_offset:
             return True
-        ends = dict((*self.epoch_ends, self.end))
-        starts = {epoch: ends[previous] for previous, epoch in pairwise(ends)}
-        if ends.get(other.end.epoch, -1) < other.end.offset:
+        epoch = other.end.epoch
+        end_of_epoch = dict((*self.epoch_ends, self.end))
+        if end_of_epoch.get(epoch, -1) < other.end.offset:
             return False
-        if (start := starts.get(other.end.epoch)) is None:
+        # An epoch begins where the one before it has ended, so the start of the oldest reported one is unknown.
+        start_of_epoch = {later: end_of_epoch[earlier] for earlier, later in pairwise(end_of_epoch)}
+        if epoch not in start_of_epoch:
             return True
-        return start == other.epoch_ends[-1].offset if other.epoch_ends else start <= other.start_offset
+        if other.epoch_ends:
+            return start_of_epoch[epoch] == other.epoch_ends[-1].offset
+        # The other log reports no earlier epoch, so all of its records must be from this one.
+        return start_of_epoch[epoch] <= other.start_offset
 
 
 class ComparedLogs(Struct, frozen=True):
-    """The answers of a partition's replicas, as they were in a partition epoch without a leader."""
+    """What the replicas of a partition without a leader have reported about their logs, to elect the most complete.
+
+    The reports hold only for `partition_epoch`.
+    """
 
     topic_id: UUID
     partition: int
@@ -342,8 +360,10 @@ class UpdateMetadataLevel(_Request, frozen=True, tag="metadata_level"):
 
 
 class ReadIndex(_Request, frozen=True, tag="read_index"):
-    """Gets the present offset of the cluster's metadata. Reply: Done. A node that has applied the reply's offset has
-    everything that was committed at the time of the request (Raft paper, section 8, on read-only operations).
+    """Gets the present offset of the cluster's metadata. Reply: Done.
+
+    A node that has applied the reply's offset has everything that was committed at the time of the request (Raft paper,
+    section 8, on read-only operations).
     """
 
     is_linearizable: bool = False
@@ -351,8 +371,10 @@ class ReadIndex(_Request, frozen=True, tag="read_index"):
 
 
 class FenceBroker(_Request, frozen=True, tag="fence"):
-    """Fences a broker incarnation whose lease has expired or whose process was found dead. Reply: LeadersRebalanced,
-    even if the broker was fenced already; if it has `more`, continue with SettleBroker.
+    """Fences a broker incarnation whose lease has expired or whose process was found dead. Reply: LeadersRebalanced.
+
+    The reply is the same if the broker was fenced already. If its `more` is set, some partitions were not updated yet:
+    continue with SettleBroker.
     """
 
     node_id: int
@@ -378,11 +400,10 @@ class RebalanceLeaders(_Request, frozen=True, tag="rebalance"):
 
 
 class MoveLeadersOff(_Request, frozen=True, tag="spare"):
-    """Moves leaderships from degraded brokers to healthy ones, at most max_changes at a time. Reply:
-    LeadersRebalanced.
-    """
+    """Moves leaderships from degraded brokers to healthy ones. Reply: LeadersRebalanced."""
 
     max_changes: int = 500
+    """The most leaderships that one request moves."""
 
 
 class RecoverPartitions(_Request, frozen=True, tag="recover_partitions"):
@@ -400,20 +421,27 @@ class Bootstrap(_Request, frozen=True, tag="bootstrap"):
 
 
 class RemoteLogChange(Struct, frozen=True, array_like=True, tag="change"):
-    """A leader raises a partition's start offset."""
+    """A leader changes its partition's remote log, which says what records are in object stores.
+
+    It can raise the start offset, and replace the rest, for example after an upload. The controller ignores a change
+    from another leader epoch than the present one.
+    """
 
     topic_id: UUID
     partition: int
     leader_epoch: int
     start_offset: int
     successor: RemoteLog | None = None
-    """Replaces the rest of the remote log, if it has the next version."""
+    """The new remote log. It is ignored unless its version is the next after that of the present one."""
     known_losses: tuple[Loss, ...] = ()
-    """The losses of the remote log from which the successor was made."""
+    """The losses that the leader knew when it made the successor. Those that were reported since then are kept."""
 
 
 class LossReport(Struct, frozen=True, array_like=True, tag="report"):
-    """Any node has found missing or damaged objects. The newest restore point counts as damaged, too."""
+    """A node has found that objects of a partition are missing or damaged. It need not be the leader.
+
+    The newest restore point then counts as damaged, too.
+    """
 
     topic_id: UUID
     partition: int
@@ -421,42 +449,51 @@ class LossReport(Struct, frozen=True, array_like=True, tag="report"):
 
 
 class LossAcceptance(Struct, frozen=True, array_like=True, tag="acceptance"):
-    """An operator gives up the start and end of a confirmed loss, or with None what a search has not found yet."""
+    """An operator accepts that records of a partition are gone from the store, so that it continues without them."""
 
     topic_id: UUID
     partition: int
     offsets: tuple[int, int] | None
+    """The start and end offset of a confirmed loss, exactly as the remote log has them.
+
+    None is for a partition whose leader still searches the store for uploads (`RemoteState.SEARCHING`). It ends the
+    search, and gives up whatever was not found yet.
+    """
 
 
 class AlterRemoteLogs(_Request, frozen=True, tag="alter_remote_logs"):
-    """Commits uploads, deletions and losses. Reply: Done; the image shows which changes were outdated."""
+    """Commits uploads, deletions and losses in object stores. Reply: Done.
+
+    Outdated changes are skipped without an error, so the sender must look in the image to see which were applied.
+    """
 
     changes: tuple[RemoteLogChange | LossReport | LossAcceptance, ...]
 
 
 class CommitRestorePoint(_Request, frozen=True, tag="commit_restore_point"):
-    """Notes a restore point that is in the store. Reply: Done."""
+    """Records in the metadata that a restore point was written to the store. Reply: Done."""
 
     restore_point: LastRestorePoint
 
 
 class RestoreMetadata(_Request, frozen=True, tag="restore"):
-    """Restores a cluster, or one `topic` as `new_name`. Reply: Restored."""
+    """Restores the metadata of a whole cluster, or of one topic, from a restore point. Reply: Restored."""
 
     key: str
     """The key of the restore point."""
     saved: MetadataImage
     """The metadata in the restore point."""
     static: Mapping[str, str]
-    """The broker settings of the node that has written it."""
+    """The broker settings of the node that has written the restore point."""
     now_ms: int
     topic: str = ""
+    """The only topic to restore, under the name `new_name`. Empty for the whole cluster."""
     new_name: str = ""
     validate_only: bool = False
     incomplete: tuple[tuple[str, int], ...] = ()
-    """The partitions that are missing or older in it."""
+    """Topic name and number of the partitions whose records are missing from the restore point, or older than it."""
     keep_in_store: bool = False
-    """Whether topics that need not be local serve without a download."""
+    """Leave the records in the store and serve them from there, except for topics that must be on the disks."""
     free_bytes: Mapping[int, int] = {}
     """The space for downloads, by node id. A node without an entry is not checked."""
 
