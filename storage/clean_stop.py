@@ -1,7 +1,7 @@
 """The file that a process leaves in its data directory when it has closed every log, like Kafka's in KIP-966.
 
 That the file exists spares the next start a recovery. Its content lets a replica show that its log is still the one
-which that process had, so that it can lead without a second log to compare with. Release 0.1.0 writes an empty file.
+which that process had, so that it can lead without a second log to compare with. An empty file shows nothing.
 """
 
 from collections.abc import Mapping

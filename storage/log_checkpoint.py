@@ -39,7 +39,7 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     metadata_level: int = 0
     """The level of the log's formats. The log keeps it after a restart, before the node knows the metadata."""
     purged_offset: int | None = None
-    """As in `LogState`. Release 0.1.0 does not write it."""
+    """As in `LogState`. If a checkpoint lacks it, a start derives it from the gaps in the segments."""
     damaged_segments: tuple[int, ...] = ()
     """The sequences of the segments that a start must check. It finds their damage again, or none."""
     incomplete_from: int | None = None
@@ -47,9 +47,9 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     fingerprints: dict[SegmentKey, Fingerprint] = {}
     """By the sequence and the revision of their segments."""
     crc_sums: dict[SegmentKey, CrcSum] = {}
-    """Likewise. They cover only synced bytes, and a rebuilt index is compared with them. Release 0.1.0 drops them."""
+    """Likewise. They cover only synced bytes, and a rebuilt index is compared with them. Any may be missing."""
     superseding_end: EpochEnd | None = None
-    """As in `LogState`. Release 0.1.0 does not write it."""
+    """As in `LogState`. If a checkpoint lacks it, a start estimates it, and it counts as unknown."""
     knows_superseding_end: bool = False
     """As in `LogState`."""
     indexes: dict[SegmentKey, ActiveIndex] = {}

@@ -57,7 +57,7 @@ class LogMaintenance:
                 if segment.end_offset <= log.flush_state.synced_offset:
                     await _save_side_files(log, segment)
             is_worth_saving = log.active.size >= INDEXES_WORTH_SAVING_BYTES and not log.flush_state.dirty
-            # Release 0.1.0 would continue the index of a segment with gaps, but without the entries for them.
+            # A start scans an active segment with gaps in any case.
             if closing and is_worth_saving and not log.active.name.gaps:
                 await log.active.save_indexes()
             await self._save(content, index)
@@ -177,7 +177,7 @@ class LogMaintenance:
             # The side files are written before the data file gets its name: else a crash would reset the append times
             # and lose producer states.
             producers = snapshot_of(old[0])
-            rewritten.snapshot = producers.encode(log.metadata_level) if producers is not None else None
+            rewritten.snapshot = producers.encode() if producers is not None else None
             _copy_times(rewritten, old)
             await rewritten.save_indexes()
             await save_snapshot(log.disk, rewritten)
@@ -266,7 +266,7 @@ def _checkpoint_of(log: LogState) -> LogCheckpoint:
         position=active.size,
         first_dirty_offset=log.first_dirty_offset,
         epochs=log.epochs.entries(),
-        producers=log.producers.encode(log.metadata_level),
+        producers=log.producers.encode(),
         last_append_ms=active.last_append_ms,
         created_ms=active.created_ms,
         metadata_level=log.metadata_level,

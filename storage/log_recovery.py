@@ -258,7 +258,7 @@ def _purged_offset(run: _Recovery, segments: Sequence[Segment]) -> int:
             continue
         if segment.name.revision or run.saved is None:
             return segment.end_offset
-        # Release 0.1.0 allows gaps in every segment of a compacted log. It may have copied some from its leader.
+        # With such a checkpoint, every segment of a compacted log allows gaps. It may have copied some from a leader.
         try:
             end_offset = _end_of_gaps(segment)
         except SegmentDamagedError:

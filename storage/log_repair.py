@@ -108,7 +108,7 @@ class LogRepair:
                     await self._check(_Job(log, self._compactor, segment), reserve_bytes)
 
     async def add_checksums(self, reserve_bytes: int) -> AsyncIterator[int]:
-        """Rebuild the indexes of the segments that release 0.1.0 has left without checksums, and yield their sizes."""
+        """Rebuild the indexes of the segments that were stored without checksums, and yield their sizes."""
         log = self._log
         for segment in [segment for segment in log.segments[:-1] if segment.crc_sum is None]:
             async with self._compactor.lock:
@@ -366,7 +366,7 @@ def _replay_from(log: LogState, offset: int) -> Steps[None]:
     producers = yield from producers_at(list(log.segments), log.segments[number].base_offset, log.clock_ms)
     while number < len(log.segments):
         segment = log.segments[number]
-        snapshots[segment], reached = producers.encode(log.metadata_level), segment.base_offset
+        snapshots[segment], reached = producers.encode(), segment.base_offset
         while reached < segment.end_offset:
             start, reached = reached, segment.end_offset
             yield from replay([segment], start, reached, producers, None, log.clock_ms)

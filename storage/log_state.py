@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import Protocol
 
-from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import shortage
@@ -43,7 +42,6 @@ class LogState:
     """Owns the fields of one log: nothing else writes them."""
 
     __slots__ = (
-        "_knows_superseding_end",
         "_published",
         "_purged_offset",
         "clock_ms",
@@ -55,6 +53,7 @@ class LogState:
         "first_dirty_offset",
         "flush_state",
         "folder",
+        "knows_superseding_end",
         "local_start_offset",
         "log_end_offset",
         "metadata_level",
@@ -110,7 +109,10 @@ class LogState:
         """The end of the records for which compaction may have removed older ones, here or in the log that was copied.
         They are of this leader epoch or of earlier ones. A partial copy ends before it.
         """
-        self._knows_superseding_end = knows_superseding_end
+        self.knows_superseding_end = knows_superseding_end
+        """If not, the log may be a partial copy: its checkpoint was lost or lacked that end, and no leader's high
+        watermark has confirmed one since.
+        """
         self.purges = 0
         """The number of times that compaction has removed some since the log was opened."""
         self.flush_state = FlushState(files, segments, synced_offset)
@@ -152,14 +154,6 @@ class LogState:
         epoch, end_offset = self.superseding_end
         are_lost = self.epochs.epoch_at(end_offset - 1) > epoch
         return max(self._purged_offset, end_offset if are_lost else 0)
-
-    @property
-    def knows_superseding_end(self) -> bool:
-        """Whether the superseding end was confirmed at a metadata level that excludes release 0.1.0.
-
-        That release neither stores nor sends a superseding end, so any log may be a partial copy until then.
-        """
-        return self._knows_superseding_end and self.metadata_level > LEVEL_OF_0_1_0
 
     def segment_index(self, offset: int) -> int:
         """Return the index of the segment that contains `offset`, or 0 for an offset before all segments."""
@@ -274,7 +268,7 @@ class LogState:
         return segment
 
     def _snapshot_new_segment(self) -> None:
-        self.active.snapshot = self.producers.encode(self.metadata_level) if len(self.producers) else None
+        self.active.snapshot = self.producers.encode() if len(self.producers) else None
         self.snapshots.take(self.active.name, self.log_end_offset, self.producers)
 
     def _begin_segment(self, base_offset: int, now_ms: int, *, resets: bool, gaps: bool = False) -> Segment:
@@ -400,15 +394,8 @@ class LogState:
 
     def assume_superseding_end(self, offset: int, leader_epoch: int) -> None:
         """Raise an unknown superseding end, which stays unknown; durable with the next checkpoint."""
-        if self.knows_superseding_end:
-            return
-        if self.config.compacts:
+        if not self.knows_superseding_end and self.config.compacts:
             self._raise_superseding_end(max(offset, self.superseding_end.end_offset), leader_epoch)
-        self._knows_superseding_end = False
-
-    def confirm_superseding_end(self) -> None:
-        """Record that the assumed superseding end is the highest possible one; durable with the next checkpoint."""
-        self._knows_superseding_end = self.metadata_level > LEVEL_OF_0_1_0
 
     def _raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
         self._purged_offset = self.purged_offset

@@ -464,7 +464,7 @@ class PartitionLog:
 
     @property
     def knows_superseding_end(self) -> bool:
-        """Whether `superseding_end` is reliable. It is not where release 0.1.0 may have written or sent the log."""
+        """Whether `superseding_end` is reliable. It is not at first if the checkpoint was lost or lacked it."""
         return self._state.knows_superseding_end
 
     def assume_superseding_end(self, offset: int, leader_epoch: int) -> None:
@@ -472,8 +472,8 @@ class PartitionLog:
         self._state.assume_superseding_end(offset, leader_epoch)
 
     def confirm_superseding_end(self) -> None:
-        """Rely on the assumed superseding end from now on, if the metadata level excludes release 0.1.0."""
-        self._state.confirm_superseding_end()
+        """Rely on the assumed superseding end from now on; durable with the next checkpoint."""
+        self._state.knows_superseding_end = True
 
     async def compact(
         self,

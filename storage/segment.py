@@ -198,7 +198,7 @@ class Segment:
 
     @property
     def can_grow(self) -> bool:
-        """Whether the sums can continue with new batches: not in an index of release 0.1.0, nor right after damage."""
+        """Whether the sums can continue with new batches: not in an index without CRCs, nor right after damage."""
         return self.crc_total >= 0 and not any(self.end_offset - 1 in damaged.offsets for damaged in self.damage)
 
     def expect(self, fingerprint: Fingerprint | None, crc_sum: CrcSum | None, crcs: OffsetIndex | None) -> None:

@@ -53,8 +53,6 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
     """This is such a previous log."""
     superseding_offset: int = 0
     """The end of the records for which compaction may have removed older ones, also in a log that it has copied."""
-    unverified: tuple[int, int] = (0, 0)
-    """Only release 0.2.0 sets or reads it: the offsets for which a crash has left no saved checksums."""
 
 
 class ReplicaCopy(Struct, frozen=True):

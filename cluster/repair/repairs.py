@@ -249,7 +249,7 @@ class Repairs:
         successors = []
         for node_id in sorted({*registration.isr, *(registration.elr if blocks_followers else ())} - {state.node_id}):
             copy = await self._copies.request_copy(Source(node_id), partition)
-            # Release 0.1.0 does not answer.
+            # Without an answer, only the ISR says whether a replica can lead.
             can_lead = (node_id in registration.isr) if copy is None else not copy.state.is_damaged
             if can_lead:
                 successors.append(node_id)

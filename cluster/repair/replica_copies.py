@@ -63,8 +63,6 @@ class Content(Enum):
 
     UNCONTESTED_BATCHES = "uncontested-batches"
     """For a repair, which gets only what a follower would get."""
-    BATCHES = "batches"
-    """Includes contested batches. Only release 0.2.0 requests this, to compare their records after a crash."""
     CRCS = "crcs"
     """For a comparison, which must also get those of contested batches."""
 
@@ -111,7 +109,7 @@ def batch_crcs(partition: Partition, headers: Iterable[BatchHeader]) -> BatchCrc
 
 
 class ReplicaCopies:
-    """Sends and serves `ReadReplica` and `KeepCopy`. Release 0.1.0 does not know them, and so counts as silent."""
+    """Sends and serves `ReadReplica` and `KeepCopy`."""
 
     def __init__(self, replicas: ReplicaManager, metadata: Metadata, rpc: PeerRpc) -> None:
         self.node_id = replicas.node_id

@@ -145,7 +145,7 @@ class Scrub:
         return {key: (offsets.start, offsets.stop) for key, offsets in contested if offsets}
 
     async def _add_checksums(self) -> None:
-        """Give checksums to the segments that release 0.1.0 has written, at the rate of a scrub."""
+        """Give checksums to the segments that were stored without them, at the rate of a scrub."""
         remaining = deque(self._directory.logs)
         while remaining:
             if (opened := self._directory.logs.get(key := remaining.popleft())) is None:

@@ -42,12 +42,12 @@ class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     waits_for_room: bool = False
     """The follower's disk is full. It gets no records, only the log start offset, so that it deletes old ones, too."""
     local_start_offset: int = 0
-    purge_number: int | None = None
-    """`Purge.number` of this leader epoch if the whole log was copied since then, otherwise -1. None in 0.1.0."""
+    purge_number: int = -1
+    """`Purge.number` of this leader epoch if the whole log was copied since then, otherwise -1."""
     last_crc: int | None = None
     """The CRC of the last batch, unless the follower knows that it is committed (`last_batch`)."""
-    superseding_offset: int | None = None
-    """The last `PartitionData.superseding_offset` of this leader epoch that the follower has stored. None in 0.1.0."""
+    superseding_offset: int = 0
+    """The last `PartitionData.superseding_offset` of this leader epoch that the follower has stored."""
 
 
 class Purge(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -14,7 +14,6 @@ from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
-from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
@@ -231,15 +230,12 @@ class Housekeeping:
         if partition.uses_object_store:
             # Otherwise the backup could miss a tombstone, or the value that a key has at a restore point.
             end_offset = min(end_offset, partition.uploaded_offset)
-        image = self._metadata.image
-        registration = image.partition(*partition.identity)
+        registration = self._metadata.image.partition(*partition.identity)
         all_in_sync = registration is not None and len(registration.isr) == len(registration.replicas)
-        # A follower of release 0.1.0 does not notice that its leader has removed a tombstone during its copy.
-        may_purge = all_in_sync and image.metadata_level > LEVEL_OF_0_1_0
         result = await partition.log.compact(
             high_watermark=end_offset,
             now_ms=now_ms,
-            may_purge=may_purge,
+            may_purge=all_in_sync,
             is_whole=not partition.has_remote_part,
             limits=limits,
         )

@@ -200,7 +200,7 @@ class LeaderSession:
         if request.offset < log_.local_start_offset or beyond:
             self._reply(request, partition, error=ErrorCode.OFFSET_OUT_OF_RANGE)
             return
-        if request.offset < log_.purged_offset and request.purge_number not in (None, log_.purges):
+        if request.offset < log_.purged_offset and request.purge_number != log_.purges:
             self._reply(request, partition, purge=Purge(log_.purged_offset, log_.purges))
             return
         self._open_subscription(request, partition)
@@ -326,9 +326,8 @@ class LeaderSession:
         times = None
         end = partition.log.log_end_offset
         if subscription.next_offset < end and not subscription.waits_for_room:
-            stored = subscription.superseding_offset
             superseding_offset = partition.superseding_offset_for(self._follower, subscription.next_offset)
-            if stored is not None and max(stored, subscription.next_offset) < superseding_offset:
+            if max(subscription.superseding_offset, subscription.next_offset) < superseding_offset:
                 self._close(number)
                 return PartitionData(number, 0, 0, superseding_offset=superseding_offset)
             catches_up = subscription.next_offset < state.high_watermark
@@ -433,7 +432,7 @@ class LeaderSession:
     ) -> None:
         start, producers = partition.log.local_start_offset, b""
         if error == ErrorCode.OFFSET_OUT_OF_RANGE:
-            producers = partition.log.producers_before(start).encode(partition.log.config.metadata_level)
+            producers = partition.log.producers_before(start).encode()
         self._replies.append(
             PartitionData(
                 request.subscription,

@@ -60,7 +60,7 @@ class Subscription(msgspec.Struct, eq=False, kw_only=True):
     """The follower's disk is full, so it accepts no records."""
     purges: int
     """`PartitionLog.purges` when the subscription began."""
-    superseding_offset: int | None = None
+    superseding_offset: int = 0
     """As in `Subscribe`."""
     on_append: Callable[[], None]
     on_commit: Callable[[], None]

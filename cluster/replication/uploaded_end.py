@@ -80,7 +80,7 @@ def diverged_offset(partition: Partition, unclean_epoch: int) -> int | None:
     log, remote = partition.log, partition.remote
     if remote.is_downloading or log.epoch_at(log.log_end_offset - 1) >= unclean_epoch or not log.damage.is_complete:
         return None
-    # Compacted records were committed, and release 0.1.0 did not keep the first batch of each epoch.
+    # Compacted records were committed, and a stored log may lack the first batch of an epoch among them.
     offsets = range(
         max(log.local_start_offset, log.compacted_offset, log.purged_offset), min(log.log_end_offset, remote.end_offset)
     )

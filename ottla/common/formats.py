@@ -9,8 +9,6 @@ from bisect import bisect_right
 
 from ottla.errors import ErrorCode, OttlaError
 
-LEVEL_OF_0_1_0 = 2
-"""The highest metadata level of release 0.1.0. Up to it, any node may run that release, or return to it."""
 ACTIVE_INDEX_LEVEL = 7
 """The first level at which a log's checkpoint has the indexes of its active segment, and recent producer snapshots."""
 
@@ -25,13 +23,13 @@ class Format:
     """A format with the versions 1, 2 and so on."""
 
     def __init__(self, name: str, levels: tuple[int, ...] = (1,)) -> None:
-        """`levels` has, for each version, the first metadata level at which it is written."""
+        """`levels` has, for each version, the first metadata level at which it is written; 1 stands for any level."""
         self.name = name
         self.levels = levels
 
     def version_at(self, level: int) -> int:
         """Return the version to write at a metadata level; 0 stands for a level that is not known yet."""
-        return max(1, bisect_right(self.levels, level))
+        return bisect_right(self.levels, max(1, level))
 
     def check(self, version: int, label: str) -> None:
         """Raise UnknownFormatError unless this release reads a version. `label` names the file, record or node."""
@@ -45,7 +43,7 @@ def unknown_format(label: str, what: str) -> UnknownFormatError:
 
 
 LOG_CHECKPOINT = Format("log checkpoint", (1, ACTIVE_INDEX_LEVEL))
-PRODUCER_STATE = Format("producer state", (1, 3))
+PRODUCER_STATE = Format("producer state", (1, 1))
 HIGH_WATERMARKS = Format("high watermark file")
 APPLIED_METADATA = Format("metadata position file")
 REPLICATION = Format("replication protocol")

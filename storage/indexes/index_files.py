@@ -79,7 +79,7 @@ def load(disk: Disk, stem: str, base_offset: int) -> SavedIndexes | None:
             return None
         crcs = _read_crcs(disk, stem)
         if crcs is not None and crcs.offsets != offsets[1]:
-            # Release 0.1.0 replaces an index, but not its CRCs.
+            # The index was replaced, but not its CRCs.
             crcs = None
         return SavedIndexes(
             size,
@@ -98,7 +98,7 @@ def load_crcs(disk: Disk, stem: str, base_offset: int, crc_sum: CrcSum | None) -
     """Read the offset index with its CRCs, even if other index files are lost. `crc_sum` is the one that the log knows.
 
     The file counts only if that sum or the `.index` file confirms it. A crash may leave it for a rewritten segment that
-    never got its name, and release 0.1.0 may then give that name to other batches.
+    never got its name, and other batches may have been stored under that name since, without such a file.
     """
     crcs = _read_crcs(disk, stem)
     if crcs is None or (crcs.crc_sum != crc_sum and crcs.offsets != _payload(disk, f"{stem}.index")):

@@ -4,7 +4,7 @@ position 4).
 It is kept in memory and written when the segment is closed; if it is lost or damaged, it is rebuilt from the segment.
 
 In a segment with gaps it also has an entry for the first batch and for each batch after a gap. So it determines all
-base offsets, which the CRC of a batch does not cover. Release 0.1.0 reads such an index, and writes one without them.
+base offsets, which the CRC of a batch does not cover. A stored index may lack these entries (`knows_gaps`).
 
 An entry also has the CRC of its batch and the sum of the CRCs before it, which tie the batches to this log. They have a
 file of their own.
@@ -52,7 +52,7 @@ class OffsetIndex:
         self._crcs = array("I")
         self._sums = array("I")
         self.has_crcs = True
-        """Whether the entries have CRCs and sums. Those of release 0.1.0 have none."""
+        """Whether the entries have CRCs and sums. An index that was stored without their file has none."""
 
     def __len__(self) -> int:
         return len(self._offsets)

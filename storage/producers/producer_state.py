@@ -30,8 +30,8 @@ REJECTED_PRODUCERS_MAX = 1000
 PRODUCERS_MAX = 100_000
 """The maximum number of producers per partition; beyond it, those silent for longest (by offset) are removed."""
 SEQUENCE_MAX = 2**31 - 1
-TRANSACTIONS_VERSION = 2
-"""The first version of snapshots with transactions. It contains a snapshot of version 1."""
+VERSION = 2
+"""The version of new snapshots. Each contains one of version 1, which lacks transactions and is also read alone."""
 MANY_ROWS = b"\xdd"
 """The first byte of a msgpack array with a four-byte length."""
 
@@ -300,16 +300,10 @@ class ProducerStates:
         by_id.update((request, (0, (_batch_of(entry),))) for request, entry in self._requests)
         return by_id
 
-    def encode(self, metadata_level: int) -> bytes:
-        """Return a snapshot for `decode`, in the format of a metadata level. Its second byte is the version."""
-        version = formats.PRODUCER_STATE.version_at(metadata_level)
+    def encode(self) -> bytes:
+        """Return a snapshot for `decode`. Its second byte is the version."""
         markers = {pid: entry.last_marker for pid, entry in self._entries.items() if entry.last_marker != NO_MARKER}
-        if markers or self.transactions.first_offsets:
-            # Transactions prove that the level was raised, even if this replica has not applied that yet.
-            version = max(version, TRANSACTIONS_VERSION)
-        if version < TRANSACTIONS_VERSION:
-            return self._encode_batches()
-        return msgspec.msgpack.encode((version, self._encode_batches(), markers, self.transactions.first_offsets))
+        return msgspec.msgpack.encode((VERSION, self._encode_batches(), markers, self.transactions.first_offsets))
 
     def _encode_batches(self) -> bytes:
         """Return a snapshot of version 1."""

@@ -11,7 +11,6 @@ is never used after a truncation has removed its records, or compaction has rewr
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.segment_name import SegmentKey, SegmentName
 
@@ -72,7 +71,7 @@ class RecentSnapshots:
 
     def take(self, segment: SegmentName, offset: int, producers: ProducerStates) -> None:
         """Take a snapshot at the log's end, and drop those that are no longer needed."""
-        kept = [Snapshot(segment.key, offset, producers.without_requests().encode(ACTIVE_INDEX_LEVEL))]
+        kept = [Snapshot(segment.key, offset, producers.without_requests().encode())]
         older = [snapshot for snapshot in self._snapshots if snapshot.offset < offset]
         while older and (len(kept) < 2 or sum(len(snapshot.producers) for snapshot in kept) < BYTES_MAX):
             snapshot, following = older.pop(), kept[-1].offset

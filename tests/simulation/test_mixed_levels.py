@@ -24,7 +24,7 @@ from tests.support.seeds import seeds
 
 OLD, NEW = records.LATEST_METADATA_LEVEL, records.LATEST_METADATA_LEVEL + 1
 BY_LEVEL = (
-    *(formats.LOG_CHECKPOINT, formats.PRODUCER_STATE, formats.HIGH_WATERMARKS),
+    *(formats.LOG_CHECKPOINT, formats.HIGH_WATERMARKS),
     *(formats.APPLIED_METADATA, formats.REPLICATION, formats.DELAYED_RECORD),
 )
 LIMIT_S = 60.0

@@ -271,7 +271,7 @@ async def test_followers_with_slow_disks_delay_no_read_or_search_after_a_crash()
             assert await cluster.offset_of(OffsetQuery.MAX_TIMESTAMP) in RECORDS
 
 
-async def test_the_scrub_position_and_the_requests_of_release_0_2_0_are_understood() -> None:
+async def test_a_scrub_position_with_a_further_field_keeps_its_contested_batches() -> None:
     async with replicated_topic((1, 2)) as cluster:
         await misdirect_during_a_crash(cluster, 1)
         await cluster.until_in_sync()
@@ -283,13 +283,13 @@ async def test_the_scrub_position_and_the_requests_of_release_0_2_0_are_understo
         await cluster.start(1)
         await cluster.until_in_sync()
         copies = broker_of(cluster, 2).repairs._copies
-        for content, next_offset in ("uncontested-batches", 10), ("batches", 30), ("crcs", 30):
+        for content, next_offset in ("uncontested-batches", 10), ("crcs", 30):
             copy = await copies.request_copy(Source(1), cluster.replica_on(2), range(30), Content(content))
             assert copy is not None
-            assert (copy.next_offset, copy.state.unverified) == (next_offset, (0, 0))
+            assert copy.next_offset == next_offset
 
 
-async def test_logs_that_the_first_release_has_compacted_are_not_copied_again() -> None:
+async def test_compacted_logs_without_checksums_are_not_copied_again() -> None:
     async with replicated_topic(NODES, COMPACTED | {"segment.ms": "1000"}) as cluster:
         for node in cluster.nodes:
             # Each gives the tombstone another delete horizon.
@@ -356,12 +356,11 @@ async def test_two_replicas_that_are_wrong_at_different_offsets_are_both_copied_
         assert await cluster.read() == RECORDS
 
 
-async def test_segments_of_the_first_release_get_checksums() -> None:
+async def test_segments_without_checksums_get_them() -> None:
     async with replicated_topic((1,), {"min.insync.replicas": "1"}) as cluster:
         await cluster.fill(range(30))
         state_of(cluster.replica().log).roll(cluster.wall_ms())
         await cluster.node(1).leave()
-        # Release 0.1.0 writes neither.
         await cluster.node(1).disk.remove(cluster.segment_paths(1)[0].replace(".log", ".crcindex"))
         await forget_checksums(cluster, 1)
         cluster.node(1).start()

@@ -43,7 +43,7 @@ async def log_of(count: int, value: bytes = VALUE) -> PartitionLog:
 async def misdirect(log: PartitionLog, first: int, last: int) -> None:
     """Write another log's bytes from the middle of the batch `first` to the middle of the batch `last`.
 
-    Only these two batches show it: the index has no CRCs, as in a segment of release 0.1.0.
+    Only these two batches show it: the index has no CRCs.
     """
     segment = log.segments[0]
     index = OffsetIndex.decode(0, segment.index.encode(), segment.size)
@@ -233,7 +233,7 @@ async def test_damage_in_a_batch_with_an_index_entry_costs_no_other_batch(at: in
 
 
 async def test_the_crcs_of_another_offset_index_are_not_used() -> None:
-    """Release 0.1.0 rewrites an offset index, and leaves the file with the CRCs as it is."""
+    """An offset index was rewritten, and the file with the CRCs was left as it is."""
     log, other = await log_of(20), await log_of(19, b"x" * len(VALUE))
     for closed in log, other:
         state_of(closed).roll(NOW_MS)
@@ -441,11 +441,10 @@ async def test_no_index_is_saved_for_batches_that_are_not_synced() -> None:
     assert disk_of(log).durable_size(segment.path) == segment.size or not log.disk.exists(f"{segment.stem}.crcindex")
 
 
-async def test_batches_that_follow_those_of_the_first_release_have_sums() -> None:
+async def test_batches_that_follow_those_without_checksums_have_sums() -> None:
     intact, log = await log_of(30), await log_of(20)
     await log.segments[0].save_indexes()
     await log.close()
-    # Release 0.1.0 writes neither.
     await log.disk.remove(f"{log.segments[0].stem}.crcindex")
     saved = log_checkpoint.load(log.disk, "t-0")
     assert saved is not None

@@ -2,6 +2,7 @@
 
 import random
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,7 +16,13 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state
 from ottla.storage.producers.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
-from ottla.storage.producers.producer_state import SEQUENCE_MAX, BatchMetadata, ProducerStates, advance_sequence
+from ottla.storage.producers.producer_state import (
+    SEQUENCE_MAX,
+    BatchMetadata,
+    ProducerStates,
+    advance_sequence,
+    open_transactions_in,
+)
 from tests.storage.batches import NOW_MS, batch, state_of
 
 
@@ -193,7 +200,7 @@ def test_the_state_can_be_computed_from_the_log(steps: list[tuple[int, int, int,
     rebuilt = ProducerStates()
     for index, (sent, at) in enumerate(appended):
         if index == len(appended) // 2:
-            rebuilt = ProducerStates.decode(rebuilt.encode(1))
+            rebuilt = ProducerStates.decode(rebuilt.encode())
         rebuilt.update(sent, at, 0)
     assert rebuilt.view() == log.states.view()
 
@@ -246,3 +253,9 @@ def test_an_active_producer_does_not_expire() -> None:
     log.append(header(1), 900)
     assert log.states.expire(1000, 1000) == 0
     assert log.states.expire(1900, 1000) == 1
+
+
+def test_a_snapshot_of_version_1_is_read_and_has_no_transactions() -> None:
+    snapshot = msgspec.msgpack.encode((1, [(7, 2, 1000, [(0, 4, 10, 14)])]))
+    assert ProducerStates.decode(snapshot).view() == {7: (2, ((0, 4, 10, 14),))}
+    assert open_transactions_in(snapshot) == {}

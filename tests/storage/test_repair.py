@@ -73,7 +73,7 @@ async def test_every_bit_outside_the_crc_is_checked(is_compacted: bool, restarts
         assert_equal(log, intact)
 
 
-def test_a_segment_of_the_first_release_gets_checks_of_order_and_then_a_complete_index() -> None:
+def test_a_segment_without_entries_for_its_gaps_gets_checks_of_order_and_then_a_complete_index() -> None:
     async def with_old_index() -> PartitionLog:
         log = await compacted_log()
         saved = index_files.load(log.disk, log.segments[0].stem, 0)

@@ -115,7 +115,7 @@ def test_the_table_can_be_computed_from_the_log(sent: list[tuple[int, int]], cut
                     states.update(request(f"{name}", count), end, NOW_MS + place)
                 end += count
             if place == cut:
-                rebuilt = ProducerStates.decode(rebuilt.encode(1))
+                rebuilt = ProducerStates.decode(rebuilt.encode())
         assert rebuilt.view() == live.view()
         kept = {id_of(f"{name}") for name, (at, count) in offsets.items() if at + count <= cut}
         assert live.before(cut).view().keys() == kept
@@ -165,7 +165,7 @@ def test_a_new_replica_receives_the_whole_table() -> None:
         states.update(request("one")._replace(producer_id=number), 0, NOW_MS)
     for number in range(3 * request_ids.BLOCK_REQUESTS_MAX // 2):
         states.update(request(f"{number}"), number + 1, NOW_MS)
-    found = ProducerStates.decode(states.encode(1))
+    found = ProducerStates.decode(states.encode())
     assert found.view() == states.view()
     assert found.requests == states.requests
     assert [producer for producer, _ in found] == [7, 2**40]

@@ -282,7 +282,9 @@ async def test_a_purge_of_tombstones_that_were_not_sent_yet_ends_the_subscriptio
     flush(leader)
     there, here = pipes()
     serving = asyncio.create_task(LeaderSession(there, Led(leader), SetClock(), quota()).serve_follower())
-    await here.send(encode(FollowerFrame([msgspec.structs.replace(subscription(1, offset=1), granted=0)])))
+    # A higher superseding end would also end the subscription.
+    request = msgspec.structs.replace(subscription(1, offset=1), granted=0, superseding_offset=4)
+    await here.send(encode(FollowerFrame([request])))
     await asyncio.sleep(0.01)
     await compact(leader.log)
     leader.append_as_leader(batch(b"w", key=b"other"), acks_all=False, now_wall_ms=NOW_MS, now_ms=0)

@@ -1,4 +1,4 @@
-"""A compacted log from the time of release 0.1.0 learns its superseding end and its purged offset."""
+"""A compacted log learns the superseding end and the purged offset that its checkpoint lacks."""
 
 import asyncio
 
@@ -7,7 +7,6 @@ import pytest
 
 from ottla.cluster.replication.frames import LeaderFrame, PartitionData, encode
 from ottla.cluster.replication.partition import Partition
-from ottla.common.formats import LEVEL_OF_0_1_0
 from ottla.records.batch import batch_without_records
 from ottla.simulator.cluster import until
 from ottla.storage import log_checkpoint
@@ -20,8 +19,7 @@ from tests.storage.batches import NOW_MS, batch, state_of
 
 pytestmark = pytest.mark.virtual_time
 
-BEFORE = LogConfig(cleanup_policy="compact", metadata_level=LEVEL_OF_0_1_0)
-AFTER = msgspec.structs.replace(BEFORE, metadata_level=LEVEL_OF_0_1_0 + 1)
+COMPACTED = LogConfig(cleanup_policy="compact")
 
 
 def append(leader: Partition, *values: bytes) -> None:
@@ -29,17 +27,17 @@ def append(leader: Partition, *values: bytes) -> None:
     flush(leader)
 
 
-def upgraded(partition: Partition) -> Partition:
-    """Give a replica three records of epoch 1 and a high watermark of 0, and then raise the level."""
-    partition.log.reconfigure(BEFORE)
+def with_unknown_end(partition: Partition) -> Partition:
+    """Give a replica three records of epoch 1 and a high watermark of 0, and make its superseding end unknown."""
+    partition.log.reconfigure(COMPACTED)
     lead(partition, 1)
     append(partition, b"a", b"b", b"c")
-    partition.log.reconfigure(AFTER)
+    state_of(partition.log).knows_superseding_end = False
     return partition
 
 
 def test_a_leader_assumes_no_uncommitted_record_for_itself_or_an_in_sync_follower() -> None:
-    leader = upgraded(replica(1))
+    leader = with_unknown_end(replica(1))
     lead(leader, 2)
     assert (leader.log.knows_superseding_end, leader.log.superseding_end.end_offset) == (False, 0)
     assert (leader.superseding_offset_for(2, 1), leader.superseding_offset_for(3, 1)) == (0, 3)
@@ -56,7 +54,7 @@ async def test_a_follower_relies_only_on_a_high_watermark_that_covers_the_earlie
 ) -> None:
     """A follower without room is not told that its leader has further records of those epochs."""
     harness = await Harness.opened(disk())
-    follower = upgraded(await harness.have(BEFORE))
+    follower = with_unknown_end(await harness.have(COMPACTED))
     harness.manager.follow(T0, led_by(2, 2))
     harness.manager._following[T0]._following[T0].waits_for_room = not has_room
     running = asyncio.create_task(harness.manager.run_replication())
@@ -70,7 +68,7 @@ async def test_a_follower_relies_only_on_a_high_watermark_that_covers_the_earlie
 
 async def test_a_log_with_an_unknown_superseding_end_counts_as_a_partial_copy_after_an_unclean_election() -> None:
     harness = await Harness.opened(disk())
-    partition = upgraded(await harness.have(BEFORE))
+    partition = with_unknown_end(await harness.have(COMPACTED))
     harness.manager.follow(T0, msgspec.structs.replace(led_by(-1, 2), unclean_epoch=2))
     assert partition.may_have_lost_superseding_records
     harness.manager.lead(T0, msgspec.structs.replace(led_by(1, 3, isr=(1,)), unclean_epoch=3), 1)
@@ -79,10 +77,10 @@ async def test_a_log_with_an_unknown_superseding_end_counts_as_a_partial_copy_af
 
 @pytest.mark.parametrize("has_checkpoint", [True, False])
 @pytest.mark.parametrize("has_gap", [True, False])
-async def test_a_start_finds_the_gaps_that_0_1_0_has_copied(has_gap: bool, has_checkpoint: bool) -> None:
+async def test_a_start_finds_the_gaps_that_were_copied_from_a_leader(has_gap: bool, has_checkpoint: bool) -> None:
     on = disk()
     copy = replica(1, on=on)
-    copy.log.reconfigure(BEFORE)
+    copy.log.reconfigure(COMPACTED)
     state_of(copy.log).roll(NOW_MS, gaps=True)
     if has_gap:
         copy.log.append_as_follower(batch_without_records(0, 1, 5), AppendTimes(NOW_MS, NOW_MS))
@@ -92,10 +90,10 @@ async def test_a_start_finds_the_gaps_that_0_1_0_has_copied(has_gap: bool, has_c
     saved = log_checkpoint.load(on, copy.log.folder)
     assert saved is not None
     if has_checkpoint:
-        old = msgspec.structs.replace(saved, purged_offset=None, superseding_end=None)
+        old = msgspec.structs.replace(saved, purged_offset=None, superseding_end=None, knows_superseding_end=False)
         await log_checkpoint.save(on, copy.log.folder, old)
     else:
         await on.remove(f"{copy.log.folder}/{log_checkpoint.FILE_NAME}")
-    log = PartitionLog.open(on, copy.log.folder, AFTER, clean=True, now_ms=NOW_MS)
+    log = PartitionLog.open(on, copy.log.folder, COMPACTED, clean=True, now_ms=NOW_MS)
     assert log.purged_offset == (5 * has_gap if has_checkpoint else log.log_end_offset)
     assert not log.knows_superseding_end
