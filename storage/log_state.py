@@ -397,6 +397,10 @@ class LogState:
         if not self.knows_superseding_end and self.config.compacts:
             self._raise_superseding_end(max(offset, self.superseding_end.end_offset), leader_epoch)
 
+    def confirm_superseding_end(self) -> None:
+        """Record that the assumed superseding end is the highest possible one; durable with the next checkpoint."""
+        self.knows_superseding_end = True
+
     def _raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
         self._purged_offset = self.purged_offset
         self.superseding_end = EpochEnd(max(leader_epoch, self.superseding_end.epoch), offset)

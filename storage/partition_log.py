@@ -473,7 +473,7 @@ class PartitionLog:
 
     def confirm_superseding_end(self) -> None:
         """Rely on the assumed superseding end from now on; durable with the next checkpoint."""
-        self._state.knows_superseding_end = True
+        self._state.confirm_superseding_end()
 
     async def compact(
         self,
