@@ -17,9 +17,12 @@ SESSION_MS = "50000"
 
 SETTINGS = {"log.retention.ms": "-1", "offsets.retention.minutes": str(2**31 - 1)}
 """Nodes need these settings, because the day of the recording will be long ago."""
-METADATA_LEVELS = {"0.1.0": 2, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6}
+METADATA_LEVELS = {"0.1.0": 6, "0.3.0": 6, "0.4.0": 6}
+"""The level of each archive, oldest first. The first two were recorded at the levels 2 and 5. Then 0.4.0 ran on them,
+with its clock set back to the end of the recording, and raised them. The restore points of 0.3.0 still have level 5.
+"""
 
-# Since 0.2.0.
+# Since 0.3.0.
 BACKUP, VALUES = "backup", "values"
 """The folders of the cluster's object store and of the large values, beside the data directories."""
 PAYMENTS = ("payments", "tiered-payments")

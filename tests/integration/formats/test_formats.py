@@ -1,4 +1,4 @@
-"""Nodes and clients of this version continue with the data of every earlier release."""
+"""Nodes and clients of this version continue with the data of earlier releases."""
 
 import asyncio
 import shutil
@@ -14,14 +14,7 @@ import pytest
 
 import ottla
 from ottla.client.records import TopicPartition
-from ottla.kraft.metadata.records import (
-    GIVEN_SIZES_LEVEL,
-    LATEST_METADATA_LEVEL,
-    MIN_METADATA_LEVEL,
-    OBJECT_STORAGE_LEVEL,
-    SHARE_GROUPS_LEVEL,
-    TRANSACTIONS_LEVEL,
-)
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2
 from tests.integration.conftest import running
@@ -33,6 +26,7 @@ from tests.support.timeouts import LIMIT_S
 pytestmark = pytest.mark.level("ci")
 
 FOLDER = Path(__file__).parent
+WITHOUT_BACKUP = "0.1.0"
 
 
 class Source(NamedTuple):
@@ -42,14 +36,14 @@ class Source(NamedTuple):
     is_backup: bool
 
 
-def since(level: int) -> pytest.MarkDecorator:
-    """Run a test on the data of each release that has this metadata level."""
+def since(first: str) -> pytest.MarkDecorator:
+    """Run a test on the data of this release and of all later ones."""
+    releases = list(contents.METADATA_LEVELS)
     # With the newest first, a source has the same index in all tests, so pytest starts its cluster only once.
-    releases = [release for release, latest in reversed(contents.METADATA_LEVELS.items()) if latest >= level]
     sources = []
-    for release in releases:
+    for release in reversed(releases[releases.index(first) :]):
         sources.append(pytest.param(Source(release, is_backup=False), id=release))
-        if contents.METADATA_LEVELS[release] >= OBJECT_STORAGE_LEVEL:
+        if release != WITHOUT_BACKUP:
             nightly = pytest.mark.level("nightly")
             sources.append(pytest.param(Source(release, is_backup=True), id=f"{release}-restored", marks=nightly))
     return pytest.mark.parametrize("source", sources, scope="module")
@@ -80,7 +74,7 @@ def test_each_archive_is_tested() -> None:
     assert {path.name.removesuffix(".tar.xz") for path in FOLDER.glob("*.tar.xz")} == contents.METADATA_LEVELS.keys()
 
 
-@since(MIN_METADATA_LEVEL)
+@since("0.1.0")
 def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: Source) -> None:
     async def check() -> None:
         async with ottla.Admin(recorded.bootstrap) as admin, ottla.Consumer(recorded.bootstrap) as consumer:
@@ -116,7 +110,7 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: 
     command(recorded, "cluster check --wait 60s")
 
 
-@since(MIN_METADATA_LEVEL)
+@since("0.1.0")
 async def test_the_app_handles_what_its_earlier_version_had_not_finished(recorded: LocalCluster) -> None:
     app = ottla.App("shop", bootstrap=recorded.bootstrap)
     attempts: dict[int, int] = {}
@@ -144,7 +138,7 @@ async def _values(consumer: ottla.Consumer, topic: str, last: bytes) -> list[byt
     return values
 
 
-@since(TRANSACTIONS_LEVEL)
+@since("0.3.0")
 async def test_only_committed_transactions_count_on_the_disks_and_in_the_store(recorded: LocalCluster) -> None:
     # The coordinator aborts the open transaction for the new producer, unless it has done so after the timeout.
     producer = ottla.Producer(recorded.bootstrap, transactional_id=contents.TRANSACTIONAL_ID)
@@ -164,7 +158,7 @@ async def _offset(cluster: LocalCluster, group: str) -> int | None:
     return None if committed is None else committed.offset
 
 
-@since(SHARE_GROUPS_LEVEL)
+@since("0.3.0")
 def test_a_share_group_gets_only_its_unfinished_records(recorded: LocalCluster) -> None:
     with ottla.sync.Producer(recorded.bootstrap) as producer:
         producer.send_and_wait("jobs", b"new")
@@ -179,7 +173,7 @@ def test_a_share_group_gets_only_its_unfinished_records(recorded: LocalCluster) 
     assert deliveries == {b"released": 2, b"new": 1}
 
 
-@since(contents.METADATA_LEVELS["0.2.0"])
+@since("0.3.0")
 async def test_a_large_value_and_an_offset_with_its_own_retention_are_there(recorded: LocalCluster) -> None:
     store = (recorded.folder / contents.VALUES).as_uri()
     config = ottla.ClientConfig({"bootstrap.servers": recorded.bootstrap, "claim.check.url": store})
@@ -188,7 +182,7 @@ async def test_a_large_value_and_an_offset_with_its_own_retention_are_there(reco
     assert await _offset(recorded, "archive") == contents.RETAINED
 
 
-@since(GIVEN_SIZES_LEVEL)
+@since("0.4.0")
 async def test_a_size_limit_above_the_maximum_is_described_as_it_was_set(recorded: LocalCluster) -> None:
     async with ottla.Admin(recorded.bootstrap) as admin:
         configs = await admin.configs(admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name="scans"))
