@@ -9,8 +9,9 @@ never splits a batch. Term and vote are one atomic record (bugs R1, R2). Snapsho
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
+from typing import NamedTuple
 
 import msgspec
 
@@ -19,9 +20,10 @@ from ottla.kraft import snapshot_file, synced_end
 from ottla.kraft.raft.messages import Entry, EntryKind, HardState, SnapshotMeta
 from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Persist, Restored
 from ottla.kraft.snapshot_file import SnapshotFile
-from ottla.records.batch import iter_headers
-from ottla.records.record import BatchBuilder, decode_batch
-from ottla.storage import checkpoint
+from ottla.records.batch import BatchHeader, iter_headers, iter_validated
+from ottla.records.buffer import Buffer
+from ottla.records.record import UNREADABLE, BatchBuilder, decode_batch
+from ottla.storage import checkpoint, segment_name
 from ottla.storage.disk import Disk, DiskFile, shortage
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.disk_reserve import await_with_reserve
@@ -160,11 +162,7 @@ class RaftStore:
         offset = log.local_start_offset
         while offset < log.log_end_offset:
             data = log.read(offset, _READ_BYTES, end_offset=log.log_end_offset, reads=BLOCKING)
-            for position, header in iter_headers(data):
-                record = next(decode_batch(data, position))
-                value = record.value or b""
-                kind = EntryKind(value[0])
-                entries.append(Entry(header.base_offset, header.partition_leader_epoch, kind, value[1:]))
+            entries += (_entry(data, position, header) for position, header in iter_headers(data))
             offset = entries[-1].index + 1
         return entries
 
@@ -313,6 +311,38 @@ class RaftStore:
         return f"{self._folder}/{name}{snapshot_file.PART_SUFFIX}"
 
 
+class StoreContent(NamedTuple):
+    """What `peek` has found in the files of a store."""
+
+    directory_id: bytes | None
+    snapshot: SnapshotMeta | None
+    snapshot_data: bytes
+    entries: list[Entry]
+    """The entries after the snapshot, committed or not."""
+
+
+def peek(disk: Disk) -> StoreContent:
+    """Read a store without changing it, which `RaftStore.open` would do. A segment is read up to its first damage.
+
+    Raises UnreadableFileError, OSError.
+    """
+    snapshot, snapshot_data, entries = None, b"", list[Entry]()
+    if snapshots := snapshot_file.find(disk, FOLDER):
+        with closing(SnapshotFile(disk, f"{FOLDER}/{snapshots[-1]}")) as latest:
+            snapshot, snapshot_data = latest.meta, latest.data()
+    segments, _void = segment_name.resolve(filter(None, map(segment_name.parse, disk.list(FOLDER))))
+    for segment in segments:
+        # A truncation leaves its entries in the previous segment.
+        entries = [entry for entry in entries if entry.index < segment.base_offset]
+        with closing(disk.open(f"{FOLDER}/{segment.file_name}")) as file, suppress(*UNREADABLE):
+            data = file.read(0, file.size)
+            for position, header in iter_validated(data):
+                if snapshot is None or header.base_offset > snapshot.index:
+                    entries.append(_entry(data, position, header))
+    directory_id = checkpoint.read_known(disk, f"{FOLDER}/{ID_FILE}", formats.IDENTITY_FILE)
+    return StoreContent(directory_id, snapshot, snapshot_data, entries)
+
+
 @contextmanager
 def _translate_shortage(path: str) -> Iterator[None]:
     try:
@@ -322,6 +352,11 @@ def _translate_shortage(path: str) -> Iterator[None]:
         if disk_full is None:
             raise
         raise disk_full from error
+
+
+def _entry(data: Buffer, position: int, header: BatchHeader) -> Entry:
+    value = next(decode_batch(data, position)).value or b""
+    return Entry(header.base_offset, header.partition_leader_epoch, EntryKind(value[0]), value[1:])
 
 
 def _batch(entry: Entry) -> bytes:

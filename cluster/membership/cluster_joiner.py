@@ -7,10 +7,12 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.membership.admission import JoinQuorum
 from ottla.cluster.membership.introductions import request_introduction
 from ottla.cluster.membership.join_decision import FormCluster, JoinCluster, NodeIntroduction, RetryJoin, next_step
+from ottla.cluster.membership.old_levels import confirm_cluster_level
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork
@@ -19,6 +21,7 @@ from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.errors import Refusal
+from ottla.kraft.metadata.records import MIN_METADATA_LEVEL
 from ottla.kraft.raft.membership import Membership
 
 log = get_logger("quorum")
@@ -59,6 +62,7 @@ class ClusterJoiner:
         quorum: QuorumService,
         incarnation: Incarnation,
         controller: ControllerLocator,
+        controller_client: ControllerClient,
         max_wait_ms: int,
     ) -> None:
         """A member waits `max_wait_ms` for an election before it asks other nodes why there is none."""
@@ -69,6 +73,7 @@ class ClusterJoiner:
         self._quorum = quorum
         self._incarnation = incarnation
         self._controller = controller
+        self._controller_client = controller_client
         self._max_wait_s = max_wait_ms / 1000
         self._members = Membership(())
         # Addresses at which nodes answered, where they differ from the quorum's log.
@@ -96,6 +101,7 @@ class ClusterJoiner:
             leader_id=-1 if leader is None else leader,
             leader_address="" if leader is None else self._addresses().get(leader, ""),
             recoveries=node.membership.recoveries,
+            min_metadata_level=MIN_METADATA_LEVEL,
         )
 
     def dialled_from(self, node_id: int, address: str) -> None:
@@ -126,7 +132,7 @@ class ClusterJoiner:
         )
 
     async def maintain_membership(self) -> None:
-        """Make this node a member and keep it one, until cancelled."""
+        """Make this node a member and keep it one, until cancelled. Raises UnsupportedMetadataLevelError."""
         loop = asyncio.get_running_loop()
         led_s = loop.time()
         pause_s = PAUSE_S
@@ -190,7 +196,7 @@ class ClusterJoiner:
             self._controller.emptied = frozenset(
                 node for node, introduction in introductions.items() if introduction.is_new
             )
-            return await self._join({node: self._discovered_addresses.get(node, "") for node in introductions})
+            return await self._join_through(introductions)
         match next_step(self.introduction(), introductions, is_pinned=self._incarnation.is_pinned):
             case FormCluster():
                 log.info("forming a cluster", node=self._identity.node_id, voters=sorted(self._identity.listed))
@@ -198,7 +204,7 @@ class ClusterJoiner:
                 self._controller.waits_for = ""
                 return True
             case JoinCluster(through):
-                return await self._join({node: self._discovered_addresses.get(node, "") for node in through})
+                return await self._join_through({node: introductions[node] for node in through})
             case RetryJoin(reason):
                 self._log_reason(reason)
         return False
@@ -224,6 +230,14 @@ class ClusterJoiner:
                 self._discovered_addresses.setdefault(introduction.leader_id, introduction.leader_address)
         self._connect()
         return introductions
+
+    async def _join_through(self, introductions: Mapping[int, NodeIntroduction]) -> bool:
+        """Join through these nodes if this release supports their cluster. Returns whether to retry quickly."""
+        members = [introduction for introduction in introductions.values() if not introduction.is_new]
+        if members and not self._is_member() and not await confirm_cluster_level(members, self._controller_client):
+            self._log_reason("no active controller has told this node the cluster's metadata level yet")
+            return False
+        return await self._join({node: self._discovered_addresses.get(node, "") for node in introductions})
 
     async def _join(self, through: Mapping[int, str]) -> bool:
         """Ask the leader, through any reachable node, for the wanted membership. Returns whether to retry quickly."""

@@ -28,6 +28,8 @@ class NodeIntroduction(Struct, frozen=True):
     leader_address: str = ""
     recoveries: int = 0
     """How often its cluster was recovered without a majority."""
+    min_metadata_level: int = 1
+    """The lowest level at which its release runs."""
 
 
 class FormCluster(NamedTuple):

@@ -251,6 +251,7 @@ class Broker:
             self.quorum,
             self.incarnation,
             self.controller_location,
+            self.controller_client,
             max_wait_ms=2 * config.controller_quorum_election_timeout_ms,
         )
         self.foreign_voters = ForeignVoterCheck(self.voters, self.driver, self.links, network, self.incarnation)

@@ -374,9 +374,12 @@ _record_decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Recor
 
 
 def encode(records: Sequence[Record], level: int = LATEST_METADATA_LEVEL) -> bytes:
-    """Encode one batch of records at a metadata level that this release supports; 0: no level is set yet."""
+    """Encode one batch of records at a metadata level; 0: no level is set yet.
+
+    The level is below MIN_METADATA_LEVEL in a snapshot that a node takes while it replays an old log.
+    """
     level = level or MIN_METADATA_LEVEL
-    assert MIN_METADATA_LEVEL <= level <= LATEST_METADATA_LEVEL, level
+    assert 0 < level <= LATEST_METADATA_LEVEL, level
     return _encoder.encode((level, records))
 
 
@@ -384,6 +387,14 @@ def decode(data: bytes | bytearray | memoryview) -> list[Record]:
     """Decode one batch. Raises UnreadableMetadataError naming the record, the level and the remedy."""
     try:
         return _decoder.decode(data)[1]
+    except msgspec.MsgspecError as error:
+        raise _explain(data, error) from error
+
+
+def level_of(data: bytes) -> int:
+    """Return the level at which a batch was written, without decoding its records. Raises UnreadableMetadataError."""
+    try:
+        return _raw_decoder.decode(data)[0]
     except msgspec.MsgspecError as error:
         raise _explain(data, error) from error
 

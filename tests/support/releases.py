@@ -14,8 +14,8 @@ from tests.support.tracked import ROOT
 FOLDER = ROOT / "tests/integration/upgrade"
 RELEASES: dict[str, str] = tomllib.loads((FOLDER / "releases.toml").read_text(encoding="utf-8"))
 LATEST_RELEASE = list(RELEASES)[-1]
-PREVIOUS_RELEASE = next(release for release in reversed(RELEASES) if release != __version__)
-"""This differs from LATEST_RELEASE until the version is raised after a release."""
+PREVIOUS_RELEASE = next((release for release in reversed(RELEASES) if release != __version__), LATEST_RELEASE)
+"""This differs from LATEST_RELEASE until the version is raised after a release, unless it is the only one."""
 Program = dict[str, str]
 """The environment in which Python imports one version of Ottla."""
 
