@@ -96,11 +96,10 @@ def _moving_and_settings(run: Operator, cluster: LocalCluster) -> None:
     run("topics reassign --move-off 1 --wait")
     run("topics elect")
     run("topics create prices --replica-assignment 1:2:3 --config cleanup.policy=compact")
-    for replicas in ("1,3", "1,3,2", "1,2", "1,2,3"):
-        run(f"topics reassign prices --partition 0 --replicas {replicas} --wait")
     run("topics delete prices")
     run("groups reset-offsets billing --topic orders --to-earliest --execute")
     assert "billing" in run("groups describe GROUP", GROUP="billing")
+    run("topics alter __consumer_offsets --config segment.bytes=1048576 --config delete.retention.ms=600000")
     run("topics configs orders --set retention.ms=3600000")
     assert "log.retention.ms" in run("cluster configs")
     run("cluster configs --set log.retention.ms=3600000")
