@@ -50,7 +50,8 @@ def serve(request: Message, handler: object, context: Context) -> Any:
 
 def ask(entries: int, context: Context) -> int:
     request = pb.ListOffsetsRequest(queries=[pb.OffsetQuery()] * entries)
-    return int(asyncio.run(serve(request, AsyncMock(side_effect=lambda read, _: len(read.queries)), context)))
+    echo = asyncio.run(serve(request, AsyncMock(side_effect=lambda read, _: read), context))
+    return len(echo.queries)
 
 
 def test_requests_within_the_limits_are_served() -> None:
@@ -68,9 +69,10 @@ def test_a_request_above_a_limit_is_rejected_by_name() -> None:
 def refusal(request: Message) -> str:
     context = Context()
     try:
-        return str(asyncio.run(serve(request, AsyncMock(return_value="served"), context)))
+        asyncio.run(serve(request, AsyncMock(return_value=pb.ProduceResponse()), context))
     except grpc.aio.AbortError:
         return context.details
+    return "served"
 
 
 def test_strings_have_kafkas_length_limit() -> None:
