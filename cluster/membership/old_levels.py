@@ -75,5 +75,5 @@ def _require_supported(what: str, level: int) -> None:
         raise UnsupportedMetadataLevelError(
             f"{what} is at metadata level {level}, and this release needs at least {records.MIN_METADATA_LEVEL}: run "
             "Ottla 0.4.0 (commit f3b07cf16d96662b84839830e11ebc87a7f52569) on all nodes of the cluster, then "
-            f"`ottla cluster raise-level {records.MIN_METADATA_LEVEL}`. Nothing was changed (docs/reference/compatibility.md)"
+            f"`ottla cluster raise-level {records.MIN_METADATA_LEVEL}`. Nothing was changed; see compatibility.md"
         )
