@@ -6,7 +6,6 @@ from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogg
 from ottla.cluster.node.broker_parts import BrokerParts
 from ottla.cluster.services.coordinator_locator import CoordinatorTopic
 from ottla.cluster.services.internal_topic import InternalTopic
-from ottla.cluster.services.shares.access import ShareAccess
 from ottla.cluster.services.shares.coordinators import ShareCoordinators
 from ottla.cluster.services.shares.fetch import ShareFetchService
 from ottla.cluster.services.shares.group_states import GroupStates
@@ -27,9 +26,8 @@ class ShareServices:
 
     def __init__(self, broker: BrokerParts) -> None:
         admin, metadata, rpc, settings = broker.admin, broker.metadata, broker.rpc, broker.group_settings
-        rng, counters = broker.environment.rng, broker.environment.counters
+        authorizer, rng, counters = broker.authorizer, broker.environment.rng, broker.environment.counters
         limited_log = RateLimitedLogger(get_logger("shares"), LASTING_S)
-        access = ShareAccess(broker.authorizer)
         topic = CoordinatorTopic(InternalTopic(admin, SHARE_STATE_TOPIC), metadata, broker.leader_liveness)
         self.coordinators = ShareCoordinators(broker.replicas, broker.partitions, topic, admin, rpc, broker.clock, rng)
         self._group_coordinators = broker.coordinators
@@ -46,9 +44,11 @@ class ShareServices:
             load_starts=asyncio.Semaphore(LOADS_PER_STEP),
         )
         self.leaders: SharePartitionLeaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
-        self.groups = ShareGroupService(broker.coordinators, states, metadata, access, broker.groups.audit, limited_log)
+        self.groups = ShareGroupService(
+            broker.coordinators, states, metadata, authorizer, broker.groups.audit, limited_log
+        )
         self.fetch = ShareFetchService(
-            self.leaders, broker.fetch, broker.partitions, metadata, access, settings, counters.traffic
+            self.leaders, broker.fetch, broker.partitions, metadata, authorizer, settings, counters.traffic
         )
 
     def reached_limits(self) -> list[str]:

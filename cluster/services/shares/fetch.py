@@ -9,13 +9,13 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.security.authorization.authorizer import AuthorizationError
-from ottla.cluster.security.authorization.requirements import TOPIC
+from ottla.cluster.groups.share.groups import check_member_ids
+from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
+from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.send_budget import Reservation
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.services.shares.access import ShareAccess
 from ottla.cluster.services.shares.acquisition import Acquired, Acquisition, FetchLimits
 from ottla.cluster.services.shares.leader import WRITE_TIMEOUT_S, Outcome, SharePartitionLeader
 from ottla.cluster.services.shares.leaders import SharePartitionLeaders
@@ -64,7 +64,7 @@ class ShareFetched(NamedTuple):
 class ShareFetchService:
     """Serves share consumers on the leaders of their partitions.
 
-    Methods raise the errors of `ShareAccess` and of share sessions, and return those of single partitions.
+    Methods raise AuthorizationError, CoordinatorError and the errors of share sessions, and return those of partitions.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ class ShareFetchService:
         fetch: FetchService,
         partitions: ServedPartitions,
         metadata: Metadata,
-        access: ShareAccess,
+        authorizer: Authorizer,
         settings: GroupSettingsSource,
         traffic: TrafficCounters,
     ) -> None:
@@ -82,7 +82,7 @@ class ShareFetchService:
         self._fetch = fetch
         self._partitions = partitions
         self._metadata = metadata
-        self._access = access
+        self._authorizer = authorizer
         self._settings = settings
         self._traffic = traffic
         self.sessions.on_lost.add(self._session_lost)
@@ -93,7 +93,8 @@ class ShareFetchService:
 
     async def acknowledge(self, caller: Caller, request: ShareRequest) -> dict[SessionPartition, OttlaError | None]:
         """Apply acknowledgements, and return when they are stored. The final epoch then closes the session."""
-        self._access.check_member(caller, "ShareAcknowledge", request.group_id, request.member_id)
+        self._authorizer.authorize(caller, "ShareAcknowledge", GROUP, request.group_id)
+        check_member_ids(request.group_id, request.member_id)
         session = self.sessions.find(request.group_id, request.member_id, request.session_epoch)
         self.sessions.advance(session, (), ())
         self._bind(session, request)
@@ -110,7 +111,8 @@ class ShareFetchService:
         reservation: Reservation,
     ) -> ShareFetched:
         """Apply acknowledgements, acquire records, and return when both are stored, usually with one write."""
-        self._access.check_member(caller, "ShareFetch", request.group_id, request.member_id)
+        self._authorizer.authorize(caller, "ShareFetch", GROUP, request.group_id)
+        check_member_ids(request.group_id, request.member_id)
         acknowledging = [partition for partition, batches in request.acknowledgements.items() if batches]
         if request.session_epoch == INITIAL_EPOCH:
             if acknowledging:

@@ -14,16 +14,16 @@ from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.errors import GroupIdNotFoundError, GroupMaxSizeReachedError, InvalidGroupRequestError
 from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
+from ottla.cluster.groups.share.groups import check_group_id, check_member_ids
 from ottla.cluster.groups.share.state import NO_GROUP, ShareGroupState
 from ottla.cluster.groups.share_requests import ShareHeartbeat
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.security.audit.events import AuditKind
-from ottla.cluster.security.authorization.authorizer import AuthorizationError
+from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.authorization.request_access import RequestAccess
-from ottla.cluster.security.authorization.requirements import TOPIC
+from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.group_audit import GroupAudit
-from ottla.cluster.services.shares.access import ShareAccess
 from ottla.cluster.services.shares.group_states import GroupStates, keys_of
 from ottla.cluster.services.shares.messages import SharePartitionOffsets
 from ottla.cluster.shares.errors import TooManySharePartitionsError
@@ -37,7 +37,7 @@ from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 class ShareGroupService:
     """Serves the share groups that this broker coordinates. All listeners use it.
 
-    Methods raise the errors of `ShareAccess` and CoordinatorError, and return the errors of topics and partitions.
+    Methods raise AuthorizationError and CoordinatorError, and return the errors of topics and partitions.
     """
 
     def __init__(
@@ -45,26 +45,27 @@ class ShareGroupService:
         coordinators: Coordinators,
         states: GroupStates,
         metadata: Metadata,
-        access: ShareAccess,
+        authorizer: Authorizer,
         audit: GroupAudit,
         limited_log: RateLimitedLogger,
     ) -> None:
         self._coordinators = coordinators
         self._states = states
         self._metadata = metadata
-        self._access = access
+        self._authorizer = authorizer
         self._audit = audit
         self._limited_log = limited_log
 
     def rights(self, caller: Caller, request: str) -> RequestAccess:
         """Return the caller's rights for a row in the table of required rights."""
-        return RequestAccess(self._access.authorizer, caller, request)
+        return RequestAccess(self._authorizer, caller, request)
 
     async def heartbeat(
         self, caller: Caller, request: ShareGroupHeartbeatRequest, client: MemberClient
     ) -> ShareGroupHeartbeatResponse:
         """Process a heartbeat. If the member's topics have new partitions, their start offsets are stored first."""
-        self._access.check_member(caller, "ShareGroupHeartbeat", request.group_id, request.member_id)
+        self._authorizer.authorize(caller, "ShareGroupHeartbeat", GROUP, request.group_id)
+        check_member_ids(request.group_id, request.member_id)
         rights = self.rights(caller, "ShareGroupHeartbeat")
         if (error := await rights.first_denial(TOPIC, request.subscribed_topic_names or ())) is not None:
             raise error
@@ -117,7 +118,8 @@ class ShareGroupService:
 
     async def describe(self, caller: Caller, group_id: str) -> ShareGroupState:
         """Return a group, if the caller may describe all topics of its members. Raises GroupIdNotFoundError."""
-        self._access.check_administrator(caller, "ShareGroupDescribe", group_id)
+        self._authorizer.authorize(caller, "ShareGroupDescribe", GROUP, group_id)
+        check_group_id(group_id)
         state = self._committed(group_id)
         if not state.epoch:
             raise GroupIdNotFoundError(f"there is no share group {group_id}")
@@ -129,7 +131,8 @@ class ShareGroupService:
         self, caller: Caller, group_id: str, partitions: Iterable[OffsetPartition] | None
     ) -> dict[OffsetPartition, SharePartitionOffsets | OttlaError]:
         """Return the start offset and lag in these partitions, or in all that the group has and the caller may see."""
-        self._access.check_administrator(caller, "DescribeShareGroupOffsets", group_id)
+        self._authorizer.authorize(caller, "DescribeShareGroupOffsets", GROUP, group_id)
+        check_group_id(group_id)
         rights, existing = self.rights(caller, "DescribeShareGroupOffsets"), self._metadata.image.topics_by_id
         topics = {key: topic for key, topic in self._committed(group_id).topics.items() if key in existing}
         keys = {
@@ -152,7 +155,8 @@ class ShareGroupService:
         self, caller: Caller, group_id: str, offsets: Mapping[OffsetPartition, int]
     ) -> dict[OffsetPartition, OttlaError | None]:
         """Set the start offsets of an empty group, which is created if necessary. Raises NonEmptyGroupError."""
-        self._access.check_administrator(caller, "AlterShareGroupOffsets", group_id)
+        self._authorizer.authorize(caller, "AlterShareGroupOffsets", GROUP, group_id)
+        check_group_id(group_id)
         rights = self.rights(caller, "AlterShareGroupOffsets")
         errors: dict[OffsetPartition, OttlaError | None] = dict.fromkeys(offsets)
         known, yield_budget = {}, YieldBudget()
@@ -178,7 +182,8 @@ class ShareGroupService:
 
     async def delete_offsets(self, caller: Caller, group_id: str, names: Sequence[str]) -> dict[str, OttlaError | None]:
         """Delete the states of a group without members in some topics. Raises NonEmptyGroupError."""
-        self._access.check_administrator(caller, "DeleteShareGroupOffsets", group_id)
+        self._authorizer.authorize(caller, "DeleteShareGroupOffsets", GROUP, group_id)
+        check_group_id(group_id)
         rights, state = self.rights(caller, "DeleteShareGroupOffsets"), self._committed(group_id)
         errors: dict[str, OttlaError | None] = dict.fromkeys(names)
         known, yield_budget = {}, YieldBudget()
