@@ -79,7 +79,6 @@ class ReplicaManager:
         addresses: AddressBook,
         controller: IsrController,
         isr_changes: IsrChanges,
-        disk_reserve_bytes: int = RESERVE_BYTES,
     ) -> None:
         self.node_id = node_id = incarnation.node_id
         self.on_log_lost: Callbacks[()] = Callbacks()
@@ -95,7 +94,7 @@ class ReplicaManager:
         self.partitions: dict[TopicIdPartition, Partition] = {}
         self.stray_logs = StrayLogs(directory)
         self.replaced_logs = ReplacedLogs(directory, self.stray_logs)
-        self.truncations = TruncationGuard(self.stray_logs, disk_reserve_bytes)
+        self.truncations = TruncationGuard(self.stray_logs, RESERVE_BYTES)
         self._unconfirmed: dict[PartitionLog, int] = {}
         self._directory = directory
         self.open_logs = directory.logs.values()
@@ -127,7 +126,7 @@ class ReplicaManager:
         self._isr_changes = isr_changes
         self._leader_quota = ReplicationQuota(node_id, clock)
         self._follower_quota = ReplicationQuota(node_id, clock)
-        self.disk_guard = DiskGuard(directory.disk, disk_reserve_bytes)
+        self.disk_guard = DiskGuard(directory.disk, RESERVE_BYTES)
 
     async def run_replication(self) -> None:
         """Replicate until cancelled."""

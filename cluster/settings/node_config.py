@@ -36,7 +36,6 @@ from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.kafka_settings import KAFKA_ONLY_KEYS, OTHER_SPELLINGS, is_ignored, refusal_reason
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
 
-Port = Annotated[int, Meta(ge=0, le=65535)]
 NODES_FOLDER = "nodes"
 """The folder in `log.dir` with the data directories of the host's additional nodes."""
 

@@ -35,7 +35,6 @@ ThrottledReplicas = Annotated[
     ),
 ]
 
-Milliseconds = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 _FLUSH_LIMIT = "With any value but the default, every record is fsynced, even with `flush.policy=os`."
 AS_TOTAL = -2
 """A local retention that equals the total one."""

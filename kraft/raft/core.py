@@ -60,7 +60,6 @@ class Core:
         self.election_deadline_ms = self._first_election_ms(now_ms)
         self.votes: dict[int, bool] = {}
         self.campaign_started_ms = now_ms
-        self.campaign_is_transfer = False
         # A pre-candidate whose election in this term has timed out keeps the votes: slow voters may still decide it.
         self.earlier_votes: dict[int, bool] = {}
 

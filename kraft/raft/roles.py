@@ -18,7 +18,6 @@ def become_follower(core: Core, term: int, leader_id: int | None, now_ms: int, c
     core.role = Role.FOLLOWER
     core.leader_id = leader_id
     core.leader_reported_dead = False
-    core.campaign_is_transfer = False
     core.votes.clear()
     core.earlier_votes = {}
     core.grace_given = False
@@ -54,7 +53,6 @@ def become_candidate(core: Core, now_ms: int, cause: str, *, transfer: bool) -> 
     core.votes = {}
     core.earlier_votes = {}
     core.campaign_started_ms = now_ms
-    core.campaign_is_transfer = transfer
     core.election_deadline_ms = now_ms + retry_timeout(core, now_ms, pre_vote=False)
     core.leadership_changed(now_ms, cause)
 

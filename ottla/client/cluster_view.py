@@ -33,7 +33,6 @@ from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc, messaging_pb
 MAX_TOPICS_PER_REQUEST = 5000
 """Half of a node's limit for one request."""
 ATTEMPT_TIMEOUT_S = 1.0
-RETRY_PAUSE_S = 0.03
 TIMER_RESOLUTION_S = 0.001
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9090,127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093"

@@ -33,7 +33,7 @@ class ConsumerGroups:
         self.groups: dict[str, ConsumerGroup] = {}
         self._context = context
         self._successor = successor
-        self._members = ConsumerMembers(context, rng)
+        self._members = ConsumerMembers(rng)
 
     def _new_group(self, group_id: str) -> ConsumerGroup:
         return ConsumerGroup(group_id, self._context, self._successor)

@@ -25,7 +25,6 @@ from ottla.cluster.groups.consumer.reconciliation import (
 )
 from ottla.cluster.groups.consumer.regexes import TopicViewer
 from ottla.cluster.groups.consumer.state import by_topic
-from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import compiled
@@ -39,8 +38,7 @@ WAITING_INTERVAL_MS = 500
 class ConsumerMembers:
     """Validates and answers heartbeats. Refusals are raised as CoordinatorError before anything changes."""
 
-    def __init__(self, context: CoordinatorContext, rng: random.Random) -> None:
-        self._context = context
+    def __init__(self, rng: random.Random) -> None:
         self._rng = rng
 
     def heartbeat(

@@ -22,7 +22,6 @@ from ottla.retries.core.policy import (
 ORIGINAL_TIMESTAMP = "retry_topic-original-timestamp"
 ATTEMPTS = "retry_topic-attempts"
 DUE = "retry_topic-backoff-timestamp"
-ATTEMPTS_MAX = 32_767
 GROUP, SPRING_GROUP = "kafka_original-consumer-group", "kafka_dlt-original-consumer-group"
 """The headers in which Ottla and Spring Kafka name the group whose handler has failed."""
 
