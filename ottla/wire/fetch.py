@@ -12,7 +12,7 @@ from uuid import UUID
 from ottla.records.buffer import Buffer
 from ottla.records.transactions import AbortedTransaction
 from ottla.wire.primitives import write_bytes, write_compact_bytes, write_uvarint
-from ottla.wire.produce import NodeEndpoint, write_endpoints, write_leader
+from ottla.wire.produce import NodeEndpoint, write_count, write_endpoints, write_leader
 
 FLEXIBLE = 12
 TOPIC_IDS = 13
@@ -68,13 +68,13 @@ def encode_fetched(
         out += _THROTTLE_ERROR_SESSION.pack(throttle_ms, error_code, session_id)
     else:
         out += _INT32.pack(throttle_ms)
-    _write_count(out, len(topics), flexible)
+    write_count(out, len(topics), flexible)
     for topic in topics:
         if version >= TOPIC_IDS:
             out += bytes(16) if topic.topic_id is None else topic.topic_id.bytes
         else:
             (write_compact_bytes if flexible else write_bytes)(out, topic.topic.encode(), True)
-        _write_count(out, len(topic.partitions), flexible)
+        write_count(out, len(topic.partitions), flexible)
         for partition in topic.partitions:
             _write_head(out, partition, version)
             if len(partition.records):
@@ -98,7 +98,7 @@ def _write_head(out: bytearray, partition: PartitionFetched, version: int) -> No
     )
     if version >= 5:
         out += _INT64.pack(partition.log_start_offset)
-    _write_count(out, -1 if partition.aborted is None else len(partition.aborted), flexible)
+    write_count(out, -1 if partition.aborted is None else len(partition.aborted), flexible)
     for producer_id, first_offset, _ in partition.aborted or ():
         out += _ABORTED.pack(producer_id, first_offset)
         if flexible:
@@ -116,10 +116,3 @@ def _write_tagged(out: bytearray, partition: PartitionFetched, version: int) -> 
         write_leader(out, _CURRENT_LEADER_TAG, partition.leader_id, partition.leader_epoch)
     else:
         out.append(0)
-
-
-def _write_count(out: bytearray, count: int, flexible: bool) -> None:
-    if flexible:
-        write_uvarint(out, count + 1)
-    else:
-        out += _INT32.pack(count)

@@ -125,10 +125,10 @@ def encode_produced(
     for result in results:
         by_topic.setdefault(result.topic, []).append(result)
     out = bytearray()
-    _write_count(out, len(by_topic), flexible)
+    write_count(out, len(by_topic), flexible)
     for topic, produced in by_topic.items():
         write(out, topic.encode(), True)
-        _write_count(out, len(produced), flexible)
+        write_count(out, len(produced), flexible)
         for result in produced:
             _write_partition(out, result, version)
         if flexible:
@@ -154,7 +154,7 @@ def _write_partition(out: bytearray, result: PartitionProduced, version: int) ->
         return
     flexible = version >= FLEXIBLE
     write = write_compact_bytes if flexible else write_bytes
-    _write_count(out, len(result.bad_records), flexible)
+    write_count(out, len(result.bad_records), flexible)
     for index in result.bad_records:
         out += _INT32.pack(index)
         write(out, None, True)
@@ -170,7 +170,8 @@ def _write_partition(out: bytearray, result: PartitionProduced, version: int) ->
         out.append(0)
 
 
-def _write_count(out: bytearray, count: int, flexible: bool) -> None:
+def write_count(out: bytearray, count: int, flexible: bool) -> None:
+    """Write the length of an array; -1 stands for null."""
     if flexible:
         write_uvarint(out, count + 1)
     else:
