@@ -126,7 +126,7 @@ class ReplicaManager:
         self._isr_changes = isr_changes
         self._leader_quota = ReplicationQuota(node_id, clock)
         self._follower_quota = ReplicationQuota(node_id, clock)
-        self.disk_guard = DiskGuard(directory.disk, RESERVE_BYTES)
+        self.disk_guard = DiskGuard(directory.disk)
 
     async def run_replication(self) -> None:
         """Replicate until cancelled."""

@@ -89,7 +89,7 @@ def start_pre_vote(core: Core, now_ms: int, cause: str) -> None:
 
 def start_election(core: Core, now_ms: int, cause: str, *, transfer: bool) -> None:
     """Start an election in the next term."""
-    roles.become_candidate(core, now_ms, cause, transfer=transfer)
+    roles.become_candidate(core, now_ms, cause)
     core.late.extend(
         RequestVote(
             core.node_id,

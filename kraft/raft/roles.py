@@ -41,7 +41,7 @@ def become_pre_candidate(core: Core, now_ms: int, cause: str) -> None:
         core.leadership_changed(now_ms, cause)
 
 
-def become_candidate(core: Core, now_ms: int, cause: str, *, transfer: bool) -> None:
+def become_candidate(core: Core, now_ms: int, cause: str) -> None:
     """Start an election in the next term. As on every voter, our own vote counts only when it is durable (bug R1)."""
     assert core.role is not Role.LEADER
     core.role = Role.CANDIDATE

@@ -231,9 +231,9 @@ def batch_size(buffer: Buffer, position: int = 0) -> int:
     return int(_PREFIX.unpack_from(buffer, position)[1]) + LENGTH_OVERHEAD
 
 
-def compression_and_count(buffer: Buffer, position: int = 0) -> tuple[int, int]:
-    """Return the codec number and the records count in a header."""
-    attributes, count = _ATTRIBUTES_AND_COUNT.unpack_from(buffer, position + CRC_FROM)
+def compression_and_count(buffer: Buffer) -> tuple[int, int]:
+    """Return the codec number and the records count in the header of the first batch."""
+    attributes, count = _ATTRIBUTES_AND_COUNT.unpack_from(buffer, CRC_FROM)
     return attributes & COMPRESSION_MASK, count
 
 
