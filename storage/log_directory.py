@@ -253,18 +253,11 @@ class LogDirectory:
         """Return the log of a partition, if this node has it."""
         return self.logs.get(LogKey(topic_id, partition))
 
-    async def create_log(self, identity: LogIdentity, config: LogConfig, *, now_ms: int = 0) -> PartitionLog:
-        """Create an empty log. Raises DataDirectoryError when its folder is in use, LogOfflineError, DiskFullError."""
-        (result,) = await self.create_logs([(identity, config)], now_ms=now_ms)
-        if isinstance(result, OttlaError):
-            raise result
-        return result
-
     async def create_logs(
         self, new_logs: Sequence[tuple[LogIdentity, LogConfig]], *, now_ms: int
     ) -> list[PartitionLog | OttlaError]:
-        """Create empty logs and make them durable together. If one cannot be created, the result has the error of
-        `create_log` instead.
+        """Create empty logs and make them durable together. If one cannot be created, the result has its error
+        instead: DataDirectoryError when its folder is in use, LogOfflineError or DiskFullError.
         """
         creations = [self._start_creation(identity, config, now_ms) for identity, config in new_logs]
         pending = [creation for creation in creations if isinstance(creation, _PendingLog)]

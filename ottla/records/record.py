@@ -180,20 +180,6 @@ class BatchBuilder:
         self._parts = []
 
 
-def encode_batch(
-    records: Sequence[tuple[int, bytes | None, bytes | None, Sequence[Header]]],
-    *,
-    compression: Compression = Compression.NONE,
-    base_offset: int = 0,
-    leader_epoch: int = -1,
-) -> bytes:
-    """Build one batch of (timestamp_ms, key, value, headers), without a producer id."""
-    builder = BatchBuilder()
-    for record in records:
-        builder.append(*record)
-    return builder.build(compression=compression, base_offset=base_offset, leader_epoch=leader_epoch)
-
-
 def decode_batch(buffer: Buffer, position: int = 0, *, max_bytes: int = MAX_DECOMPRESSED_BYTES) -> Iterator[Record]:
     """Decode the records of the batch at `position` after checking its CRC; decompresses at most `max_bytes`.
 

@@ -14,11 +14,11 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.records.compression import Compression
-from ottla.records.record import encode_batch
 from ottla.v1 import admin_pb2, admin_pb2_grpc, common_pb2
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc as log_grpc
 from tests.integration.node_logs import assert_quiet
+from tests.support.record_batches import encode_batch
 from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 Story = Callable[[Any, Any], Awaitable[None]]

@@ -9,13 +9,14 @@ from msgspec import structs
 
 from ottla.errors import OttlaError
 from ottla.records.placeholders import decode_with_placeholders, placeholder_reason
-from ottla.records.record import Record, decode_batch, encode_batch
+from ottla.records.record import Record, decode_batch
 from ottla.simulator.disk import SimDisk
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.any_batches import BATCHES, KNOWN_CASES, MAX, MIN, RawBatch
 from tests.storage.batches import NOW_MS, batches_of, run
 from tests.support.compaction import compact
+from tests.support.record_batches import encode_batch
 from tests.support.seeds import scaled
 
 

@@ -5,10 +5,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ottla.records.batch import parse_header
-from ottla.records.record import encode_batch
 from ottla.storage.compaction import latest_offsets
 from ottla.storage.compaction.latest_offsets import LatestOffsets
 from ottla.storage.work_steps import run_steps
+from tests.support.record_batches import encode_batch
 
 KEYS = st.none() | st.binary(max_size=2)
 

@@ -12,7 +12,7 @@ from ottla.storage.errors import DataDirectoryError, LogOfflineError
 from ottla.storage.log_directory import METADATA_FOLDER, LogDirectory, LogIdentity, LogKey
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch, run, values_of
-from tests.support.log_directories import CONFIG, NEW, OLD, loaded
+from tests.support.log_directories import CONFIG, NEW, OLD, create_log, loaded
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ def test_logs_keep_their_identity_after_a_restart(disk: SimDisk, how: str) -> No
     async def story() -> None:
         directory = await loaded(disk)
         for partition in range(3):
-            log = await directory.create_log(LogIdentity("my.topic-1", OLD, partition), CONFIG)
+            log = await create_log(directory, LogIdentity("my.topic-1", OLD, partition), CONFIG)
             log.append_as_leader(batch(b"%d" % partition), 0, NOW_MS)
             await log.checkpoint()
         if how == "close":
@@ -83,7 +83,7 @@ def test_logs_keep_their_identity_after_a_restart(disk: SimDisk, how: str) -> No
 def test_loading_syncs_all_records_that_it_finds(disk: SimDisk) -> None:
     async def story() -> None:
         directory = await loaded(disk)
-        log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+        log = await create_log(directory, LogIdentity("t", OLD, 0), CONFIG)
         log.append_as_leader(batch(b"written, not synced"), 0, NOW_MS)
         disk.kill()
         directory = await loaded(disk)
@@ -100,13 +100,13 @@ def test_a_recreated_topic_has_no_records_of_the_deleted_one(disk: SimDisk) -> N
 
     async def story() -> None:
         directory = await loaded(disk)
-        log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+        log = await create_log(directory, LogIdentity("t", OLD, 0), CONFIG)
         log.append_as_leader(batch(b"old"), 0, NOW_MS)
         with pytest.raises(DataDirectoryError, match="cannot be opened, or one of another topic"):
-            await directory.create_log(LogIdentity("t", NEW, 0), CONFIG)
+            await create_log(directory, LogIdentity("t", NEW, 0), CONFIG)
         await directory.delete_log(OLD, 0)
         assert directory.get(OLD, 0) is None
-        fresh = await directory.create_log(LogIdentity("t", NEW, 0), CONFIG)
+        fresh = await create_log(directory, LogIdentity("t", NEW, 0), CONFIG)
         assert values_of(fresh) == []
         disk.crash()
         directory = await loaded(disk)
@@ -118,7 +118,7 @@ def test_a_recreated_topic_has_no_records_of_the_deleted_one(disk: SimDisk) -> N
 def test_deleted_logs_are_removed_in_the_background_also_after_a_restart(disk: SimDisk) -> None:
     async def story() -> None:
         directory = await loaded(disk)
-        await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+        await create_log(directory, LogIdentity("t", OLD, 0), CONFIG)
         await directory.delete_log(OLD, 0)
         assert any(name.endswith("-delete") for name in disk.list(""))
         disk.crash()
@@ -155,7 +155,7 @@ def test_deleted_logs_get_unique_directory_names(disk: SimDisk, name: str) -> No
     async def story() -> None:
         directory = await loaded(disk)
         for partition in (0, 1, 0):
-            await directory.create_log(LogIdentity(name, OLD, partition), CONFIG)
+            await create_log(directory, LogIdentity(name, OLD, partition), CONFIG)
             await directory.delete_log(OLD, partition)
         gone = [each for each in disk.list("") if each.endswith("-delete")]
         assert len(gone) == 3
@@ -172,12 +172,12 @@ def test_creating_a_log_can_be_repeated_after_a_power_failure() -> None:
             directory = await loaded(disk)
             disk.on_step = lambda _: disk.crash()
             with pytest.raises(Exception, match="crashed"):
-                await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+                await create_log(directory, LogIdentity("t", OLD, 0), CONFIG)
             disk.on_step = None
             directory = await loaded(disk)
             assert not directory.failed
             if directory.get(OLD, 0) is None:
-                await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+                await create_log(directory, LogIdentity("t", OLD, 0), CONFIG)
 
         run(story())
 
@@ -201,7 +201,7 @@ def test_the_metadata_log_is_separate_from_the_partition_logs(disk: SimDisk) -> 
 def test_a_shutdown_with_a_failed_close_is_not_clean(disk: SimDisk) -> None:
     async def story() -> None:
         directory = await loaded(disk)
-        log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+        log = await create_log(directory, LogIdentity("t", OLD, 0), CONFIG)
         log.append_as_leader(batch(b"v"), 0, NOW_MS)
         disk.fail_next_sync()
         await directory.close()
@@ -222,7 +222,7 @@ def test_topics_that_differ_in_case_never_share_a_folder(disk: SimDisk, monkeypa
 
 
 async def test_a_failed_sync_while_loading_takes_the_logs_offline(disk: SimDisk) -> None:
-    log = await (await loaded(disk)).create_log(LogIdentity("t", OLD, 0), CONFIG)
+    log = await create_log(await loaded(disk), LogIdentity("t", OLD, 0), CONFIG)
     log.append_as_leader(batch(b"written, not synced"), 0, NOW_MS)
     disk.kill()
     directory = await LogDirectory.open(disk, node_id=1)
@@ -236,7 +236,7 @@ async def test_a_failed_sync_while_loading_takes_the_logs_offline(disk: SimDisk)
 
 async def test_a_second_folder_of_a_partition_is_neither_used_nor_changed(disk: SimDisk) -> None:
     directory = await loaded(disk)
-    log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+    log = await create_log(directory, LogIdentity("t", OLD, 0), CONFIG)
     log.append_as_leader(batch(b"v"), 0, NOW_MS)
     await directory.close()
     copies = {f"u{path[1:]}": data for path, data in disk.files().items() if path.startswith("t-0/")}

@@ -26,7 +26,7 @@ from ottla.storage.log_directory import LogDirectory, LogIdentity
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.storage.batches import NOW_MS, batch
-from tests.support.log_directories import OLD
+from tests.support.log_directories import OLD, create_log
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.usefixtures("without_shared_cluster")
@@ -130,8 +130,8 @@ async def test_the_creation_of_a_log_can_be_repeated(tmp_path: Path) -> None:
     directory = await LogDirectory.open(disk, node_id=1)
     for _ in range(2):
         with no_descriptors(), pytest.raises(TooManyFilesError):
-            await directory.create_log(identity, SMALL)
-    await directory.create_log(identity, SMALL)
+            await create_log(directory, identity, SMALL)
+    await create_log(directory, identity, SMALL)
     await directory.close()
     disk.close()
 

@@ -18,6 +18,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory, LogIdentity
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of, values_of
+from tests.support.log_directories import create_log
 
 CONFIG = LogConfig(segment_bytes=300, index_interval_bytes=64)
 IDENTITY = LogIdentity("orders", "6f1e3f9e-0000-4000-8000-000000000001", 0)
@@ -33,7 +34,7 @@ async def opened(disk: SimDisk) -> LogDirectory:
 async def with_log(disk: SimDisk, batches: int) -> PartitionLog:
     """Return a synced log in a new data directory."""
     directory = await opened(disk)
-    log = await directory.create_log(IDENTITY, CONFIG)
+    log = await create_log(directory, IDENTITY, CONFIG)
     for number in range(batches):
         log.append_as_leader(batch(b"%d" % number), 0, NOW_MS)
     await flush(log)
@@ -292,7 +293,7 @@ def test_s4_a_crash_during_startup_is_not_a_clean_shutdown() -> None:
 
     async def story() -> None:
         directory = await opened(disk)
-        await directory.create_log(IDENTITY, CONFIG)
+        await create_log(directory, IDENTITY, CONFIG)
         await directory.close()
         assert disk.exists(clean_stop.FILE)
         directory = await LogDirectory.open(disk, node_id=1)
@@ -368,7 +369,7 @@ def test_s6_an_unreadable_log_is_left_unchanged() -> None:
         assert list(directory.failed) == ["orders-0"]
         assert name in str(directory.failed["orders-0"])
         with pytest.raises(OttlaError, match="cannot be opened, or one of another topic"):
-            run(directory.create_log(IDENTITY, CONFIG))
+            run(create_log(directory, IDENTITY, CONFIG))
         run(directory.close())
         after = disk.files()
         assert {p: d for p, d in after.items() if p in before} == before

@@ -11,7 +11,7 @@ from ottla.storage.log_directory import LogIdentity
 from ottla.storage.replaced_logs import ReplacedLogs
 from ottla.storage.stray_logs import NoStrayLogError, StrayLogs
 from tests.storage.batches import NOW_MS, batch, run, values_of
-from tests.support.log_directories import CONFIG, NEW, OLD, loaded
+from tests.support.log_directories import CONFIG, NEW, OLD, create_log, loaded
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ async def _with_strays(disk: SimDisk) -> StrayLogs:
     directory = await loaded(disk)
     strays = StrayLogs(directory)
     for topic_id, value in ((OLD, b"1"), (NEW, b"2"), (OLD, b"3")):
-        log = await directory.create_log(LogIdentity("t", topic_id, 0), CONFIG)
+        log = await create_log(directory, LogIdentity("t", topic_id, 0), CONFIG)
         log.append_as_leader(batch(value, b"more"), 4, NOW_MS)
         assert await strays.add(topic_id, 0) is not None
     assert directory.logs == {}
@@ -98,7 +98,7 @@ async def _reopened(disk: SimDisk):  # type: ignore[no-untyped-def]
 
 async def test_a_replaced_log_that_becomes_a_stray_log_keeps_its_records_for_good(disk: SimDisk) -> None:
     directory, identity = await loaded(disk), LogIdentity("t", OLD, 0)
-    log = await directory.create_log(identity, CONFIG)
+    log = await create_log(directory, identity, CONFIG)
     log.append_as_leader(batch(b"only here"), 4, NOW_MS)
     strays = StrayLogs(directory)
     replaced = ReplacedLogs(directory, strays)
@@ -114,7 +114,7 @@ async def test_a_replaced_log_that_becomes_a_stray_log_keeps_its_records_for_goo
 
 async def test_a_copy_that_fails_at_its_last_write_is_no_stray_log(disk: SimDisk) -> None:
     directory = await loaded(disk)
-    log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
+    log = await create_log(directory, LogIdentity("t", OLD, 0), CONFIG)
     log.append_as_leader(batch(b"v"), 4, NOW_MS)
 
     def fail_identity_file(step: str) -> None:

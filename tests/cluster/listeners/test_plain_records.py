@@ -17,10 +17,11 @@ from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.records import compression
 from ottla.records.batch import BatchHeader, parse_header, seal
 from ottla.records.compression import Compression
-from ottla.records.record import Header, encode_batch
+from ottla.records.record import Header
 from ottla.v1 import common_pb2
 from ottla.v1 import log_pb2 as pb
 from tests.support.loop_iterations import count_iterations
+from tests.support.record_batches import encode_batch
 
 NOW_MS = 1_700_000_000_000
 RECORD_BYTES = 4 << 20

@@ -21,7 +21,7 @@ from ottla.storage.partition_log import PartitionLog
 from ottla.storage.stray_logs import StrayLogs
 from tests.cluster.replication.replicas import TOPIC_ID, append, disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch, batches_of, values_of
-from tests.support.log_directories import loaded
+from tests.support.log_directories import create_log, loaded
 from tests.support.replica_pair import Pair
 
 pytestmark = pytest.mark.virtual_time
@@ -388,7 +388,7 @@ async def test_only_a_truncation_of_committed_records_leaves_a_stray_log(
     offset: int, copied: list[tuple[int, int]]
 ) -> None:
     directory = await loaded(disk())
-    log = await directory.create_log(LogIdentity("t", str(TOPIC_ID), 0), LogConfig())
+    log = await create_log(directory, LogIdentity("t", str(TOPIC_ID), 0), LogConfig())
     for base_offset in range(3):
         log.append_as_follower(batch(base_offset=base_offset, leader_epoch=1))
     follower, strays = Partition(TopicIdPartition(TOPIC_ID, 0), "t", log, 2), StrayLogs(directory)

@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from ottla.records.batch import BatchHeader, parse_header, seal
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
-from ottla.records.record import BatchBuilder, decode_batch, decode_records, encode_batch, keyed_records, varint
+from ottla.records.record import BatchBuilder, decode_batch, decode_records, keyed_records, varint
+from tests.support.record_batches import encode_batch
 
 HEADERS = st.lists(st.tuples(st.text(max_size=5), st.none() | st.binary(max_size=5)), max_size=3)
 RECORDS = st.lists(

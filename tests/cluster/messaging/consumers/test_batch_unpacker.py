@@ -12,8 +12,8 @@ from ottla.records.batch import parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError
 from ottla.records.placeholders import placeholder_reason
-from ottla.records.record import encode_batch
 from tests.storage.poison import UNDECODABLE
+from tests.support.record_batches import encode_batch
 
 MAX_RECORDS_PER_STEP, MAX_BATCHES_PER_STEP = 5, 3
 
