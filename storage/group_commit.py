@@ -34,7 +34,6 @@ class GroupCommit:
         self._on_error = on_error
         self._dirty: dict[PartitionLog, None] = {}
         self._work = asyncio.Event()
-        self._waiters: dict[PartitionLog, list[tuple[int, asyncio.Future[None]]]] = {}
         self.next_round = SyncRound()
         """The sync that covers the logs that are requested now."""
         self.syncs = 0
@@ -48,28 +47,6 @@ class GroupCommit:
         if log.needs_flush:
             self._dirty[log] = None
             self._work.set()
-
-    async def flushed(self, log: PartitionLog, end_offset: int) -> None:
-        """Request a sync and wait until everything before `end_offset` is durable. Raises LogOfflineError.
-
-        Also ends if the log was truncated below `end_offset` in the meantime.
-        """
-        if log.flushed_offset >= end_offset:
-            return
-        if log.offline is not None:
-            raise LogOfflineError(str(log.offline))
-        future = asyncio.get_running_loop().create_future()
-        entry = (end_offset, future)
-        self._waiters.setdefault(log, []).append(entry)
-        self.request(log)
-        try:
-            await future
-        finally:
-            waiters = self._waiters.get(log, [])
-            if entry in waiters:
-                waiters.remove(entry)
-            if not waiters:
-                self._waiters.pop(log, None)
 
     async def run_syncs(self) -> None:
         """Sync until cancelled. Disk errors fence logs and do not end the task."""
@@ -135,18 +112,9 @@ class GroupCommit:
         self._notify_flushed(log)
 
     def _notify_flushed(self, log: PartitionLog) -> None:
-        durable = log.flushed_offset
-        for end_offset, future in self._waiters.get(log, ()):
-            if not future.done() and (durable >= end_offset or log.log_end_offset < end_offset):
-                future.set_result(None)
         if self._on_flushed is not None:
             self._on_flushed(log)
 
     def _failed(self, log: PartitionLog, error: LogOfflineError) -> None:
-        for _, future in self._waiters.get(log, ()):
-            if not future.done():
-                future.set_exception(LogOfflineError(str(error)))
-                # The waiting task may have ended; asyncio must not complain about an error that was never retrieved.
-                future.exception()
         if self._on_error is not None:
             self._on_error(log, error)

@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import random
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -14,7 +15,36 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch, run
 
-Story = Callable[[GroupCommit, SimDisk, list[PartitionLog]], Awaitable[None]]
+
+class WatchedCommit(GroupCommit):
+    """Records the callbacks, and lets a test wait for them."""
+
+    def __init__(self, disk: SimDisk, events: list[object]) -> None:
+        super().__init__(disk, on_flushed=self._note_flushed, on_error=self._note_error)
+        self._events = events
+        self._called: defaultdict[PartitionLog, asyncio.Event] = defaultdict(asyncio.Event)
+        self._errors: dict[PartitionLog, LogOfflineError] = {}
+
+    def _note_flushed(self, log: PartitionLog) -> None:
+        self._events.append((log.folder, log.flushed_offset))
+        self._called[log].set()
+
+    def _note_error(self, log: PartitionLog, error: LogOfflineError) -> None:
+        self._events.append((log.folder, type(error)))
+        self._errors[log] = error
+        self._called[log].set()
+
+    async def flushed(self, log: PartitionLog, end_offset: int) -> None:
+        """Request a sync, and wait for the callback after which the records are durable, truncated or lost."""
+        self.request(log)
+        while log.flushed_offset < end_offset <= log.log_end_offset:
+            if log in self._errors:
+                raise self._errors[log]
+            self._called[log].clear()
+            await self._called[log].wait()
+
+
+Story = Callable[[WatchedCommit, SimDisk, list[PartitionLog]], Awaitable[None]]
 
 
 def play(story: Story, *, logs: int = 3, config: LogConfig | None = None) -> list[object]:
@@ -24,11 +54,7 @@ def play(story: Story, *, logs: int = 3, config: LogConfig | None = None) -> lis
     async def stage() -> None:
         disk = SimDisk(random.Random(0), sync_seconds=(0.001, 0.002))
         all_logs = [PartitionLog.create(disk, f"t-{n}", config or LogConfig()) for n in range(logs)]
-        commit = GroupCommit(
-            disk,
-            on_flushed=lambda log: events.append((log.folder, log.flushed_offset)),
-            on_error=lambda log, error: events.append((log.folder, type(error))),
-        )
+        commit = WatchedCommit(disk, events)
         async with asyncio.TaskGroup() as group:
             runner = group.create_task(commit.run_syncs())
             await story(commit, disk, all_logs)
@@ -39,7 +65,7 @@ def play(story: Story, *, logs: int = 3, config: LogConfig | None = None) -> lis
 
 
 def test_many_appends_to_many_logs_share_one_sync() -> None:
-    async def story(commit: GroupCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
+    async def story(commit: WatchedCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
         for log in logs * 10:
             log.append_as_leader(batch(b"v"), 0, NOW_MS)
             commit.request(log)
@@ -50,7 +76,7 @@ def test_many_appends_to_many_logs_share_one_sync() -> None:
 
 
 def test_records_that_are_appended_during_a_sync_wait_for_the_next_one() -> None:
-    async def story(commit: GroupCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
+    async def story(commit: WatchedCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
         log = logs[0]
         log.append_as_leader(batch(b"v"), 0, NOW_MS)
         commit.request(log)
@@ -66,7 +92,7 @@ def test_records_that_are_appended_during_a_sync_wait_for_the_next_one() -> None
 
 
 def test_a_new_segment_is_synced_after_the_previous_one() -> None:
-    async def story(commit: GroupCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
+    async def story(commit: WatchedCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
         for _number in range(6):
             logs[0].append_as_leader(batch(b"v"), 0, NOW_MS)
         await commit.flushed(logs[0], 6)
@@ -78,7 +104,7 @@ def test_a_new_segment_is_synced_after_the_previous_one() -> None:
 def test_a_failed_sync_takes_only_its_own_logs_offline() -> None:
     """S1: it is unknown which of them lost data."""
 
-    async def story(commit: GroupCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
+    async def story(commit: WatchedCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
         disk.fail_next_sync()
         for log in logs[:2]:
             log.append_as_leader(batch(b"v"), 0, NOW_MS)
@@ -94,7 +120,7 @@ def test_a_failed_sync_takes_only_its_own_logs_offline() -> None:
 
 
 def test_closing_a_log_ends_waiting_requests() -> None:
-    async def story(commit: GroupCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
+    async def story(commit: WatchedCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
         logs[0].append_as_leader(batch(b"v"), 0, NOW_MS)
         async with asyncio.TaskGroup() as group:
             group.create_task(expect_offline(commit.flushed(logs[0], 1)))
@@ -111,7 +137,7 @@ async def expect_offline(waiting: Awaitable[None]) -> None:
 
 
 def test_truncating_a_log_ends_requests_that_wait_for_the_truncated_records() -> None:
-    async def story(commit: GroupCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
+    async def story(commit: WatchedCommit, _: SimDisk, logs: list[PartitionLog]) -> None:
         log = logs[0]
         for _number in range(3):
             log.append_as_leader(batch(b"v"), 0, NOW_MS)
@@ -137,7 +163,7 @@ def test_a_sync_does_not_cover_records_that_were_written_after_a_truncation() ->
 
 
 def test_flush_policy_os_requests_no_sync() -> None:
-    async def story(commit: GroupCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
+    async def story(commit: WatchedCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
         logs[0].append_as_leader(batch(b"v"), 0, NOW_MS)
         commit.request(logs[0])
         await commit.flushed(logs[0], 1)
@@ -148,7 +174,7 @@ def test_flush_policy_os_requests_no_sync() -> None:
 
 
 def test_a_segment_that_cannot_be_renamed_after_a_sync_takes_only_its_log_offline() -> None:
-    async def story(commit: GroupCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
+    async def story(commit: WatchedCommit, disk: SimDisk, logs: list[PartitionLog]) -> None:
         for log in (logs[0], logs[0], logs[0], logs[1]):
             log.append_as_leader(batch(b"v"), 0, NOW_MS)
         disk.fail_writes = errno.EIO
