@@ -139,11 +139,6 @@ class RaftStore:
                 await self._disk.remove(f"{self._folder}/{name}")
 
     @property
-    def notes(self) -> Sequence[str]:
-        """The repairs that were made when the log was opened, such as a truncated torn tail."""
-        return self._log.notes
-
-    @property
     def hard_state(self) -> HardState:
         """The term and vote on disk."""
         return self._hard_state

@@ -73,7 +73,7 @@ class GroupCommit:
             elif log.needs_flush:
                 tickets[log] = log.begin_flush()
             else:
-                # A checkpoint has synced the log in the meantime, without notifying the waiters.
+                # A checkpoint has synced the log in the meantime, without calling `on_flushed`.
                 self._notify_flushed(log)
         return tickets
 

@@ -34,7 +34,7 @@ class Batch:
     """Records of one partition that are sent together. Times are the event loop's, in seconds."""
 
     __slots__ = (
-        "attempts", "awaited", "base_offset", "builder", "cause", "created_s", "done", "error", "forgotten",
+        "awaited", "base_offset", "builder", "cause", "created_s", "done", "error", "forgotten",
         "identity", "in_doubt", "log_append_time_ms", "memory", "number", "partition", "refused", "sequence", "topic",
         "topic_id", "unreported",
     )  # fmt: skip
@@ -60,7 +60,6 @@ class Batch:
         self.sequence = -1
         # How many batches of the partition got a sequence before this one.
         self.number = -1
-        self.attempts = 0
         # Why the last attempt failed. `refused`: the broker rejected it while other batches of the queue were still in
         # flight.
         self.cause: Exception | None = None
@@ -241,7 +240,6 @@ class PartitionQueue:
             batch.sequence, batch.number = self.next_sequence, self._next_number
             self._next_number += 1
             self.next_sequence = (self.next_sequence + batch.count) % SEQUENCE_WRAP
-        batch.attempts += 1
         batch.refused = False
         self.in_flight.append(batch)
         return batch

@@ -55,7 +55,6 @@ class CoordinatorLink:
         self._rng = rng
         self._address: str | None = None
         self._watch: _MemberWatch | None = None
-        self.last_error: Exception | None = None
 
     @property
     def address(self) -> str | None:
@@ -105,7 +104,6 @@ class CoordinatorLink:
                 is_temporary = isinstance(error, NoBrokerError) or error.code in _RETRIED
                 if not is_temporary or not self._view.has_reached_node or loop.time() > deadline_s:
                     raise
-                self.last_error = error
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
             pause_s = min(pause_s * 1.3, PAUSE_MAX_S)
 
@@ -180,8 +178,8 @@ class CoordinatorLink:
                 if response.HasField("error"):
                     return
                 called()
-        except grpc.aio.AioRpcError as error:
-            self.last_error = error
+        except grpc.aio.AioRpcError:
+            pass
         except asyncio.CancelledError:
             if cancelled_by_us():
                 raise

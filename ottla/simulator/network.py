@@ -47,7 +47,6 @@ class SimNetwork:
         """The longest extra delay of the requests of some methods, in seconds."""
         self.repeat_chances: dict[str, float] = {}
         """By method: the probability that a request arrives a second time, later."""
-        self.frames = 0
         self._trace = hashlib.sha256()
 
     @cached_property
@@ -80,7 +79,6 @@ class SimNetwork:
         await self.links.pass_through(source, target, size, opened_s)
         if self._rng.random() < self.break_chance:
             raise PeerGoneError(f"the connection from {source} to {target} broke")
-        self.frames += 1
         self.note(f"{source}>{target} {size}")
 
 
