@@ -28,7 +28,7 @@ class GroupCommit:
     was fenced. Both run on the event loop and must not raise.
     """
 
-    def __init__(self, disk: Disk, *, on_flushed: OnFlushed | None = None, on_error: OnError | None = None) -> None:
+    def __init__(self, disk: Disk, *, on_flushed: OnFlushed, on_error: OnError) -> None:
         self._disk = disk
         self._on_flushed = on_flushed
         self._on_error = on_error
@@ -69,12 +69,12 @@ class GroupCommit:
         tickets: dict[PartitionLog, FlushTicket] = {}
         for log in logs:
             if log.offline is not None:
-                self._failed(log, log.offline)
+                self._on_error(log, log.offline)
             elif log.needs_flush:
                 tickets[log] = log.begin_flush()
             else:
                 # A checkpoint has synced the log in the meantime, without calling `on_flushed`.
-                self._notify_flushed(log)
+                self._on_flushed(log)
         return tickets
 
     async def _commit(self, tickets: dict[PartitionLog, FlushTicket]) -> None:
@@ -85,7 +85,7 @@ class GroupCommit:
         except OSError as error:
             # It is unknown which logs have lost data (Rebello et al., ATC'20).
             for log, ticket in tickets.items():
-                self._failed(log, log.fail_flush(ticket, error))
+                self._on_error(log, log.fail_flush(ticket, error))
             return
         except BaseException:
             for log, ticket in tickets.items():
@@ -99,22 +99,14 @@ class GroupCommit:
         try:
             log.complete_flush(ticket)
         except LogOfflineError as error:
-            self._failed(log, error)
+            self._on_error(log, error)
             return
         if log.offline is not None:
-            self._failed(log, log.offline)
+            self._on_error(log, log.offline)
             return
         if log.needs_flush:
             self.request(log)
         else:
             # It was requested again during this sync, which has covered it.
             self._dirty.pop(log, None)
-        self._notify_flushed(log)
-
-    def _notify_flushed(self, log: PartitionLog) -> None:
-        if self._on_flushed is not None:
-            self._on_flushed(log)
-
-    def _failed(self, log: PartitionLog, error: LogOfflineError) -> None:
-        if self._on_error is not None:
-            self._on_error(log, error)
+        self._on_flushed(log)

@@ -155,11 +155,6 @@ class ReplicaFetcher:
         """By subscription: the leader's `diverged_at`, `purge` or `superseding_offset`."""
         self._has_diverged = asyncio.Event()
 
-    @property
-    def idle(self) -> bool:
-        """Return whether this fetcher follows no partition."""
-        return not self._following
-
     def follow(self, partition: Partition, leader_epoch: int) -> None:
         """Start following, or continue in a new leader epoch."""
         self.unfollow(partition.identity)
