@@ -370,7 +370,7 @@ class _Link:
             self._renewal.clear()
             self._set_open(True)
             try:
-                await run_until_first_ends(self._send(stream), self._negotiate(stream), self._until_renewed())
+                await run_until_first_ends(self._send(stream), self._negotiate(stream), self._renewal.wait())
             finally:
                 self.protocol = peer_network.PROTOCOLS[0]
                 self._set_open(False)
@@ -379,9 +379,6 @@ class _Link:
         oldest, newest = peer_network.PROTOCOLS
         while True:
             self.protocol = max(oldest, min(newest, int.from_bytes((await stream.receive())[:1])))
-
-    async def _until_renewed(self) -> None:
-        await self._renewal.wait()
 
     def _set_open(self, is_open: bool) -> None:
         self.open = is_open

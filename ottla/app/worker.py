@@ -129,7 +129,7 @@ class GroupWorker:
         """Join the group and process records until `stop`."""
         joined: list[ConsumerPort] = []
         try:
-            await run_until_first_ends(self._join(joined), self._until_stopping())
+            await run_until_first_ends(self._join(joined), self._stopping.wait())
             if joined and not self._stopping.is_set():
                 self.begun.set()
                 await run_until_first_ends(
@@ -158,9 +158,6 @@ class GroupWorker:
             await member.stop(commit=False)
             raise
         joined.append(member)
-
-    async def _until_stopping(self) -> None:
-        await self._stopping.wait()
 
     async def _make_topics(self) -> None:
         steps = [subscription.settings.step for subscription in self._subscriptions]

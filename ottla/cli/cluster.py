@@ -27,14 +27,11 @@ Node = Annotated[int, typer.Argument(metavar="NODE")]
 def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Show the cluster id, the controller and the brokers, grouped by host."""
 
-    async def work() -> Any:
-        from ottla.client.admin import Admin
+    async def work(admin: "Admin") -> Any:
+        cluster = await admin.describe_cluster()
+        return cluster, await _advice(admin, cluster)
 
-        async with Admin(bootstrap) as admin:
-            cluster = await admin.describe_cluster()
-            return cluster, await _advice(admin, cluster)
-
-    cluster, advice = common.ask(work())
+    cluster, advice = common.ask_admin(bootstrap, work)
     brokers = [
         {
             "node_id": broker.node_id,
@@ -159,28 +156,14 @@ def raise_level(
     json: common.Json = False,
 ) -> None:
     """Raise the metadata level once all nodes have been upgraded. This cannot be undone."""
-
-    async def work() -> int:
-        from ottla.client.admin import Admin
-
-        async with Admin(bootstrap) as admin:
-            return await admin.update_metadata_level(level)
-
-    reached = common.ask(work())
+    reached = common.ask_admin(bootstrap, lambda admin: admin.update_metadata_level(level))
     common.report(json, {"metadata_level": reached}, f"the metadata level is now {reached}")
 
 
 @quorum_app.command(name="describe")
 def describe_quorum(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Show the leader, the term, and the progress of each member."""
-
-    async def work() -> Any:
-        from ottla.client.admin import Admin
-
-        async with Admin(bootstrap) as admin:
-            return await admin.describe_quorum()
-
-    quorum = common.ask(work())
+    quorum = common.ask_admin(bootstrap, lambda admin: admin.describe_quorum())
     members = [
         {
             "node_id": replica.node_id,
@@ -217,28 +200,14 @@ def _role(member: Any, leader_id: int) -> str:
 @quorum_app.command()
 def add(node: Node, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Make a running node a voter. It must follow the metadata log (process.roles=broker)."""
-
-    async def work() -> None:
-        from ottla.client.admin import Admin
-
-        async with Admin(bootstrap) as admin:
-            await admin.add_voter(node)
-
-    common.ask(work())
+    common.ask_admin(bootstrap, lambda admin: admin.add_voter(node))
     common.report(json, {"node_id": node, "voter": True}, f"node {node} is now a voter")
 
 
 @quorum_app.command()
 def remove(node: Node, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Remove a node from the quorum. It keeps its partition replicas."""
-
-    async def work() -> None:
-        from ottla.client.admin import Admin
-
-        async with Admin(bootstrap) as admin:
-            await admin.remove_voter(node)
-
-    common.ask(work())
+    common.ask_admin(bootstrap, lambda admin: admin.remove_voter(node))
     common.report(json, {"node_id": node, "voter": False}, f"node {node} is no longer in the quorum")
 
 
@@ -251,12 +220,5 @@ def transfer(
     json: common.Json = False,
 ) -> None:
     """Transfer the quorum's leadership to another voter."""
-
-    async def work() -> int:
-        from ottla.client.admin import Admin
-
-        async with Admin(bootstrap) as admin:
-            return await admin.transfer_quorum_leadership(node)
-
-    leader = common.ask(work())
+    leader = common.ask_admin(bootstrap, lambda admin: admin.transfer_quorum_leadership(node))
     common.report(json, {"leader_id": leader}, f"node {leader} now leads the quorum")

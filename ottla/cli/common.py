@@ -9,9 +9,9 @@ import os
 import shutil
 import sys
 import traceback
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Annotated, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, NoReturn, TypeVar
 
 import grpc.aio
 import msgspec
@@ -21,6 +21,9 @@ from ottla.cli.terminal import as_line, echo
 from ottla.client import cluster_view
 from ottla.client.errors import plain_reason
 from ottla.errors import OttlaError, first_error
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
 
 T = TypeVar("T")
 
@@ -69,6 +72,19 @@ def ask(work: Coroutine[Any, Any, T]) -> T:
             notice.cancel()
 
     return run(work_with_notice())
+
+
+async def with_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
+    """Return the result of some requests to a cluster."""
+    from ottla.client.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        return await work(admin)
+
+
+def ask_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
+    """Run a short request with an admin client."""
+    return ask(with_admin(bootstrap, work))
 
 
 def _still_waiting() -> None:
@@ -263,3 +279,8 @@ def duration_s(text: str) -> float:
         return seconds(f"{text}s" if text[-1:].isdigit() else text, "duration")
     except DurationError as error:
         raise typer.BadParameter(str(error)) from None
+
+
+def id_list(ids: Sequence[int]) -> str:
+    """Format node ids as --replicas takes them."""
+    return ",".join(map(str, ids))

@@ -43,13 +43,7 @@ def elect(
     """
     named = [_parse(text) for text in partition or []]
 
-    async def work() -> list[dict[str, Any]]:
-        from ottla.client.admin import Admin
-
-        async with Admin(bootstrap) as admin:
-            return await _elect(admin, named, unclean=unclean, yes=yes)
-
-    rows = common.run(work())
+    rows = common.run(common.with_admin(bootstrap, lambda admin: _elect(admin, named, unclean=unclean, yes=yes)))
     if json:
         common.print_json(rows)
     elif not rows:

@@ -128,7 +128,7 @@ def _show(rows: Sequence[Mapping[str, Any]], *, cancel: bool, waited: bool, json
             echo(f"{name}: the move is cancelled")
         else:
             done = "is on" if waited else "moves to"
-            echo(f"{name} {done} {id_list(row['replicas'])}")
+            echo(f"{name} {done} {common.id_list(row['replicas'])}")
     if not rows:
         echo("nothing to move")
     elif not cancel and not waited and not all(row["error"] for row in rows):
@@ -137,14 +137,7 @@ def _show(rows: Sequence[Mapping[str, Any]], *, cancel: bool, waited: bool, json
 
 def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Show ongoing moves, and which new replicas have caught up."""
-
-    async def work() -> list[dict[str, Any]]:
-        from ottla.client.admin import Admin
-
-        async with Admin(bootstrap) as admin:
-            return await ongoing_moves(admin)
-
-    rows = common.ask(work())
+    rows = common.ask_admin(bootstrap, ongoing_moves)
     if json:
         common.print_json(rows)
     elif not rows:
@@ -155,9 +148,9 @@ def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: 
             [
                 (
                     f"{row['topic']}-{row['partition']}",
-                    id_list(row["replicas"]),
-                    id_list(row["adding"]) or "-",
-                    id_list(row["removing"]) or "-",
+                    common.id_list(row["replicas"]),
+                    common.id_list(row["adding"]) or "-",
+                    common.id_list(row["removing"]) or "-",
                     f"{len(row['caught_up'])} of {len(row['adding'])}",
                 )
                 for row in rows
@@ -201,8 +194,3 @@ def _ids(text: str) -> list[int]:
         return [int(node_id) for node_id in text.split(",") if node_id]
     except ValueError:
         raise typer.BadParameter(f"{text!r} is not a list of node ids such as 4,2,3", param_hint="--replicas") from None
-
-
-def id_list(ids: Sequence[int]) -> str:
-    """Format node ids as --replicas takes them."""
-    return ",".join(map(str, ids))

@@ -8,7 +8,7 @@ import msgspec
 import typer
 
 from ottla.cli import common
-from ottla.cli.reassign import Moves, id_list, ongoing_moves, start_moves, wait_for_moves
+from ottla.cli.reassign import Moves, ongoing_moves, start_moves, wait_for_moves
 from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
@@ -76,21 +76,19 @@ def rebalance(
     Exit code 1 if a node is down, or if a move or an election was rejected.
     """
 
-    async def work() -> RebalanceReport:
-        from ottla.client.admin import Admin
+    async def work(admin: "Admin") -> RebalanceReport:
         from ottla.client.maintenance.reassignment_plan import plan_rebalance
 
-        async with Admin(bootstrap) as admin:
-            with common.waiting("planning"):
-                plan = await plan_rebalance(admin)
-            report = _describe_plan(plan, dry_run=dry_run)
-            if not json:
-                _show_plan(report)
-            if not dry_run:
-                report.errors = await execute_rebalance(admin, plan.moves, throttle)
-            return report
+        with common.waiting("planning"):
+            plan = await plan_rebalance(admin)
+        report = _describe_plan(plan, dry_run=dry_run)
+        if not json:
+            _show_plan(report)
+        if not dry_run:
+            report.errors = await execute_rebalance(admin, plan.moves, throttle)
+        return report
 
-    report = common.run(work())
+    report = common.run(common.with_admin(bootstrap, work))
     if json:
         common.print_json(report)
     else:
@@ -163,7 +161,8 @@ def _show_plan(report: RebalanceReport) -> None:
         return
     if report.dry_run:
         for move in report.moves:
-            echo(f"{move.topic}-{move.partition}: {id_list(move.replicas_before)} -> {id_list(move.replicas)}")
+            before, after = common.id_list(move.replicas_before), common.id_list(move.replicas)
+            echo(f"{move.topic}-{move.partition}: {before} -> {after}")
     common.print_table(
         ["HOST", "NODE", "REPLICAS", "LEADERS"],
         [

@@ -89,13 +89,7 @@ def accept_loss(
     if not yes and not typer.confirm(f"Give up the records at {named} for good?", err=True):
         raise typer.Exit(1)
 
-    async def work() -> None:
-        from ottla.client.admin import Admin
-
-        async with Admin(bootstrap) as admin:
-            await admin.accept_loss(topic, partition, first, last)
-
     with common.waiting("rewriting the segment"):
-        common.run(work())
+        common.run(common.with_admin(bootstrap, lambda admin: admin.accept_loss(topic, partition, first, last)))
     facts = {"topic": topic, "partition": partition, "first_offset": first, "last_offset": last}
     common.report(json, facts, f"gave up {named}: consumers skip them")

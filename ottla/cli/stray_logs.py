@@ -116,14 +116,9 @@ def delete(
 
 
 def _survey(bootstrap: str) -> "StrayLogSurvey":
-    async def work() -> "StrayLogSurvey":
-        from ottla.client.admin import Admin
-        from ottla.client.stray_logs import find_stray_logs
+    from ottla.client.stray_logs import find_stray_logs
 
-        async with Admin(bootstrap) as admin:
-            return await find_stray_logs(admin)
-
-    survey = common.ask(work())
+    survey = common.ask_admin(bootstrap, find_stray_logs)
     if survey.silent:
         echo(f"ottla: no response from {named_nodes(survey.silent)}: some stray logs may not be listed", err=True)
     return survey

@@ -194,9 +194,9 @@ def _print_topics(shown: list[tuple[Any, list[Any]]], storage: StorageByPartitio
                     partition.partition,
                     partition.leader_id if partition.leader_id >= 0 else "none",
                     partition.leader_epoch,
-                    _ids(partition.replicas),
-                    _ids(partition.isr),
-                    _ids(partition.elr) or "-",
+                    common.id_list(partition.replicas),
+                    common.id_list(partition.isr),
+                    common.id_list(partition.elr) or "-",
                     *(_sizes(storage.get((topic.name, partition.partition))) if storage else ()),
                 )
                 for partition in partitions
@@ -312,23 +312,13 @@ def delete(
 
 
 def _topics(bootstrap: str, names: list[str]) -> list[Any]:
-    from ottla.client.admin import Admin
-
-    async def work() -> list[Any]:
-        async with Admin(bootstrap) as admin:
-            return await admin.topics(names)
-
-    return common.ask(work())
+    return common.ask_admin(bootstrap, lambda admin: admin.topics(names))
 
 
 def _matches_filters(partition: Any, under_replicated: bool, unavailable: bool) -> bool:
     if under_replicated and len(partition.isr) >= len(partition.replicas):
         return False
     return not (unavailable and partition.leader_id >= 0)
-
-
-def _ids(ids: Any) -> str:
-    return ",".join(str(node_id) for node_id in ids)
 
 
 def _as_json(topic: Any, partitions: list[Any], storage: StorageByPartition) -> dict[str, Any]:

@@ -1,7 +1,7 @@
 """`ottla transactions`: lists, describes and aborts transactions."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -9,10 +9,8 @@ from ottla.cli import common
 from ottla.cli.terminal import as_line, echo
 
 if TYPE_CHECKING:
-    from ottla.client.admin import Admin
     from ottla.v1.admin_pb2 import DescribedTransaction
 
-T = TypeVar("T")
 
 app = typer.Typer(no_args_is_help=True, help="List, describe and abort transactions, and find hanging ones.")
 
@@ -33,7 +31,7 @@ def list_(
 
     Example: ottla transactions list --open
     """
-    transactions = _ask(bootstrap, lambda admin: admin.transactions())
+    transactions = common.ask_admin(bootstrap, lambda admin: admin.transactions())
     transactions = [transaction for transaction in transactions if transaction.age_ms >= 0 or not only_open]
     if json:
         common.print_json(list(map(_facts, transactions)))
@@ -53,7 +51,7 @@ def describe(
 
     Example: ottla transactions describe payments-1
     """
-    transaction = _ask(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
+    transaction = common.ask_admin(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
     if json:
         partitions = [
             {"topic": topic_partition.topic, "partition": topic_partition.partition}
@@ -79,7 +77,7 @@ def find_hanging(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: c
     of records, such as an unclean election. The command checks all partitions that have a leader, and fails if a
     coordinator that it needs does not answer.
     """
-    hanging = _ask(bootstrap, lambda admin: admin.hanging_transactions())
+    hanging = common.ask_admin(bootstrap, lambda admin: admin.hanging_transactions())
     fields = ("topic", "partition", "start_offset", "producer_id", "age_ms")
     rows = [[getattr(transaction, field) for field in fields] for transaction in hanging]
     if json:
@@ -117,15 +115,15 @@ def abort(
     Example: ottla transactions abort --topic orders --partition 0 --start-offset 42
     """
     if transactional_id is not None and (topic, partition, start_offset) == (None, None, None):
-        transaction = _ask(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
+        transaction = common.ask_admin(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
         name = as_line(f"the transaction of {transactional_id}")
         _confirm(f"Abort {name}, and fence its producer?", yes=yes or transaction.state != "Ongoing")
-        _ask(bootstrap, lambda admin: admin.abort_transaction(transaction))
+        common.ask_admin(bootstrap, lambda admin: admin.abort_transaction(transaction))
         facts = {"transactional_id": transactional_id, "producer_id": transaction.producer_id}
     elif transactional_id is None and topic is not None and partition is not None and start_offset is not None:
         name = f"the transaction at offset {start_offset} of {topic}-{partition}"
         _confirm(f"Abort {name}?", yes=yes)
-        _ask(bootstrap, lambda admin: admin.abort_hanging_transaction(topic, partition, start_offset))
+        common.ask_admin(bootstrap, lambda admin: admin.abort_hanging_transaction(topic, partition, start_offset))
         facts = {"topic": topic, "partition": partition, "start_offset": start_offset}
     else:
         raise typer.BadParameter("give either an ID, or all of --topic, --partition and --start-offset")
@@ -135,16 +133,6 @@ def abort(
 def _confirm(question: str, *, yes: bool) -> None:
     if not yes and not typer.confirm(question, err=True):
         raise typer.Exit(1)
-
-
-def _ask(bootstrap: str, request: Callable[["Admin"], Awaitable[T]]) -> T:
-    from ottla.client.admin import Admin
-
-    async def work() -> T:
-        async with Admin(bootstrap) as admin:
-            return await request(admin)
-
-    return common.ask(work())
 
 
 def _facts(transaction: "DescribedTransaction") -> dict[str, Any]:

@@ -28,15 +28,12 @@ def unregister(
     records.
     """
 
-    async def work() -> int:
-        from ottla.client.admin import Admin
+    async def work(admin: "Admin") -> int:
+        await _wait_until_fenced(admin, node)
+        await admin.unregister_broker(node)
+        return sum(node in partition.replicas for topic in await admin.topics() for partition in topic.partitions)
 
-        async with Admin(bootstrap) as admin:
-            await _wait_until_fenced(admin, node)
-            await admin.unregister_broker(node)
-            return sum(node in partition.replicas for topic in await admin.topics() for partition in topic.partitions)
-
-    left = common.ask(work())
+    left = common.ask_admin(bootstrap, work)
     common.report(json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster")
     if left and not json:
         echo(

@@ -43,6 +43,7 @@ MAYBE_TLS = re.compile(
 )
 """Finds the errors of gRPC that the wrong TLS settings can cause."""
 Reply = TypeVar("Reply")
+Stub = TypeVar("Stub")
 
 
 class Leader(msgspec.Struct, frozen=True):
@@ -199,11 +200,7 @@ class ClusterView:
         """Call the admin service at the first node that responds, with recently failed nodes last; see
         `_first_response`.
         """
-
-        async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(admin_pb2_grpc.AdminServiceStub(channel), call_timeout_s(timeout_s))
-
-        return await self._first_response(on_channel, node_id, timeout_s)
+        return await self._first_response(admin_pb2_grpc.AdminServiceStub, attempt, node_id, timeout_s)
 
     async def ask_log(
         self,
@@ -213,11 +210,7 @@ class ClusterView:
         node_id: int | None = None,
     ) -> Reply:
         """Call the log service at the first node that responds, or at `node_id`; see `_first_response`."""
-
-        async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(log_pb2_grpc.LogServiceStub(channel), call_timeout_s(timeout_s))
-
-        return await self._first_response(on_channel, node_id, timeout_s)
+        return await self._first_response(log_pb2_grpc.LogServiceStub, attempt, node_id, timeout_s)
 
     async def ask_groups(
         self,
@@ -227,11 +220,7 @@ class ClusterView:
         node_id: int | None = None,
     ) -> Reply:
         """Call the group service at the first node that responds, or at `node_id`; see `_first_response`."""
-
-        async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(groups_pb2_grpc.GroupServiceStub(channel), call_timeout_s(timeout_s))
-
-        return await self._first_response(on_channel, node_id, timeout_s)
+        return await self._first_response(groups_pb2_grpc.GroupServiceStub, attempt, node_id, timeout_s)
 
     async def ask_messaging(
         self,
@@ -240,11 +229,7 @@ class ClusterView:
         timeout_s: float = ATTEMPT_TIMEOUT_S,
     ) -> Reply:
         """Call the messaging service at the first node that responds; see `_first_response`."""
-
-        async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(messaging_pb2_grpc.MessagingServiceStub(channel), call_timeout_s(timeout_s))
-
-        return await self._first_response(on_channel, None, timeout_s)
+        return await self._first_response(messaging_pb2_grpc.MessagingServiceStub, attempt, None, timeout_s)
 
     async def topic_names(self) -> list[str]:
         """Return all topic names except internal ones. Raises NoBrokerError."""
@@ -264,7 +249,11 @@ class ClusterView:
             raise
 
     async def _first_response(
-        self, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], node_id: int | None, timeout_s: float
+        self,
+        stub: Callable[[grpc.aio.Channel], Stub],
+        attempt: Callable[[Stub, float], Awaitable[Reply]],
+        node_id: int | None,
+        timeout_s: float,
     ) -> Reply:
         """Return the first useful response. After a status in `UNREACHABLE`, the next node is tried; other
         errors are raised as grpc.aio.AioRpcError. Raises NoBrokerError if no node gives a useful response, TlsError
@@ -273,6 +262,10 @@ class ClusterView:
         The response of a disconnected node (`stale`) is used only if no other node responds. An overloaded node is
         asked again after the others, if its delay ends within `timeout_s`.
         """
+
+        async def on_channel(channel: grpc.aio.Channel) -> Reply:
+            return await attempt(stub(channel), call_timeout_s(timeout_s))
+
         stale: Reply | None = None
         refusals: dict[str, str] = {}
         silent: dict[str, list[str]] = {}
@@ -283,7 +276,7 @@ class ClusterView:
         while addresses:
             address = addresses.popleft()
             try:
-                reply = await self.call_node(address, attempt)
+                reply = await self.call_node(address, on_channel)
                 self.has_reached_node = True
                 if not getattr(reply, "stale", False):
                     return reply

@@ -39,7 +39,7 @@ async def shielded(future: asyncio.Future[T]) -> T:
     return future.result()
 
 
-async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
+async def run_until_first_ends(*work: Coroutine[Any, Any, object]) -> None:
     """Run all coroutines at once until one returns or fails; then cancel the others and wait for them.
 
     Raises the error of the coroutine that failed first, and nothing if one has returned.

@@ -1,7 +1,7 @@
 """`ottla backup`: shows, creates and verifies restore points."""
 
-from collections.abc import Awaitable, Callable, Iterator
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -17,7 +17,6 @@ from ottla.v1 import admin_pb2 as pb
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
 
-T = TypeVar("T")
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -47,14 +46,6 @@ ClusterId = Annotated[
 ]
 
 
-async def with_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
-    """Return the result of some requests to a cluster."""
-    from ottla.client.admin import Admin
-
-    async with Admin(bootstrap) as admin:
-        return await work(admin)
-
-
 @app.command(name="status")
 def show_status(
     wait: Annotated[bool, typer.Option("--wait", help="Wait for a running restore to finish first.")] = False,
@@ -66,9 +57,9 @@ def show_status(
     Exit code 0 only if the newest restore point is recent and complete, all its objects were read back after their
     upload and were not missing in a recent listing of the store, and no node reports a problem.
     """
-    status = common.ask(with_admin(bootstrap, lambda admin: admin.backup_status()))
+    status = common.ask_admin(bootstrap, lambda admin: admin.backup_status())
     if wait:
-        status = common.run(with_admin(bootstrap, lambda admin: output.follow_restore(admin, json=json)))
+        status = common.run(common.with_admin(bootstrap, lambda admin: output.follow_restore(admin, json=json)))
     common.report(json, output.status_json(status), *_status_lines(status))
     problems = list(status.problems)
     if status.stale:
@@ -116,8 +107,8 @@ def list_(
     json: common.Json = False,
 ) -> None:
     """List the restore points in an object store, oldest first. They share most of their records."""
-    reply = common.ask(
-        with_admin(bootstrap, lambda admin: admin.restore_points(url, cluster_id=cluster_id, at_ms=at_ms, topic=topic))
+    reply = common.ask_admin(
+        bootstrap, lambda admin: admin.restore_points(url, cluster_id=cluster_id, at_ms=at_ms, topic=topic)
     )
     if json:
         common.print_json([output.point_json(point) for point in reply.restore_points])
@@ -153,7 +144,7 @@ def create(
     """Write a restore point now, for example before a risky change. Exit code 1 if it is partial or damaged."""
     timeout_s = common.duration_s(timeout)
     with common.waiting("uploading"):
-        point = common.run(with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
+        point = common.run(common.with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
     common.report(json, output.point_json(point), f"created {output.point_text(point)}")
     if point.incomplete_partitions or point.damaged:
         _fail_for(["`ottla backup status` shows what is missing"])
@@ -171,7 +162,7 @@ def accept_loss(
     Consumers, restores and copies then skip their offsets. Check first that the store is mounted and complete: a loss
     clears automatically when the missing objects reappear, but accepting it cannot be undone.
     """
-    status = common.ask(with_admin(bootstrap, lambda admin: admin.backup_status()))
+    status = common.ask_admin(bootstrap, lambda admin: admin.backup_status())
     if status.loss_count and not status.losses:
         common.fail("to see and accept losses, a client needs ALTER on the cluster")
     losses = [loss for loss in status.losses if topic in ("", loss.topic)]
@@ -188,7 +179,7 @@ def accept_loss(
         for loss in losses:
             await admin.accept_remote_loss(loss)
 
-    common.run(with_admin(bootstrap, work))
+    common.run(common.with_admin(bootstrap, work))
     accepted = f"accepted {counted(len(losses), 'loss', 'losses')}"
     common.report(
         json, [output.loss_json(loss) for loss in losses], accepted if losses else "there is no loss to accept"
@@ -220,7 +211,7 @@ def verify(
         with common.progress_bar("verifying", points[-1].size_bytes) as advance:
             return points[-1], await admin.verify_restore_point(points[-1].key, url, on_progress=advance)
 
-    point, problems = common.run(with_admin(bootstrap, work))
+    point, problems = common.run(common.with_admin(bootstrap, work))
     # What was just read counts more than what was known: objects may have come back.
     point.ClearField("damaged")
     facts = {"restore_point": output.point_json(point) | {"damaged": bool(problems)}, "problems": problems}

@@ -8,7 +8,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.backup import output
-from ottla.cli.backup.commands import At, ClusterId, Source, with_admin
+from ottla.cli.backup.commands import At, ClusterId, Source
 from ottla.cli.terminal import as_line, echo
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
@@ -103,7 +103,7 @@ def restore(
         lines = [] if is_own_backup else [output.dependence_text(status)]
         common.report(json, facts | {"status": output.status_json(status)}, *lines)
 
-    common.run(with_admin(bootstrap, work))
+    common.run(common.with_admin(bootstrap, work))
 
 
 def _ask_for_topic(bootstrap: str, url: str, cluster_id: str, topic: str) -> str:
@@ -114,7 +114,7 @@ def _ask_for_topic(bootstrap: str, url: str, cluster_id: str, topic: str) -> str
         return (await admin.restore_points(url, cluster_id=source_id, topic=topic)).restore_points
 
     with common.waiting("reading the restore points"):
-        points = common.run(with_admin(bootstrap, work))
+        points = common.run(common.with_admin(bootstrap, work))
     if len(points) < 2 or len({point.cluster_id for point in points}) > 1:
         return ""
     echo(f"Several topics had the name {topic}, the earliest first:")

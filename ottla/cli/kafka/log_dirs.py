@@ -5,6 +5,7 @@ from typing import Any
 
 import typer
 
+from ottla.cli.common import id_list
 from ottla.cli.kafka.options import perform, tool_parser
 from ottla.cli.terminal import echo
 
@@ -33,23 +34,19 @@ def kafka_log_dirs(context: typer.Context) -> None:
             ]
             if unknown := sorted(brokers.difference(existing)):
                 echo(
-                    f"ERROR: The given brokers do not exist from --broker-list: {_ids(unknown)}. "
-                    f"Current existent brokers: {_ids(existing)}",
+                    f"ERROR: The given brokers do not exist from --broker-list: {id_list(unknown)}. "
+                    f"Current existent brokers: {id_list(existing)}",
                     err=True,
                 )
                 return 1
             echo("Querying brokers for log directories information")
             node_ids = sorted(brokers or existing)
             described = [_broker(await admin.log_dir(node_id, topics)) for node_id in node_ids]
-        echo(f"Received log directory information from brokers {_ids(node_ids)}")
+        echo(f"Received log directory information from brokers {id_list(node_ids)}")
         echo(json.dumps({"brokers": described, "version": 1}, separators=(",", ":")))
         return 0
 
     perform(args, work)
-
-
-def _ids(brokers: list[int]) -> str:
-    return ",".join(map(str, brokers))
 
 
 def _broker(log_dir: Any) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from typing import Any
 
 import typer
 
+from ottla.cli.common import id_list
 from ottla.cli.kafka.options import IGNORED, one_of, perform, tool_parser
 from ottla.cli.kafka.partitions import named, partitions_file
 from ottla.cli.terminal import echo
@@ -133,7 +134,7 @@ async def _verify(admin: Any, args: argparse.Namespace) -> int:
         else:
             status = (
                 f"There is no active reassignment of partition {named([topic_partition])}, but replica set is "
-                f"{_listed(current.get(topic_partition, []))} rather than {_listed(replicas)}."
+                f"{id_list(current.get(topic_partition, []))} rather than {id_list(replicas)}."
             )
         echo(status)
     if not under_way and not args.preserve_throttles:
@@ -148,17 +149,13 @@ def _with_noun(noun: str, names: Collection[object]) -> str:
     return f"{noun}{'' if len(names) == 1 else 's'} {','.join(map(str, names))}"
 
 
-def _listed(ids: list[int]) -> str:
-    return ",".join(map(str, ids))
-
-
 async def _list(admin: Any, _: argparse.Namespace) -> int:
     moves = await admin.reassignments()
     echo("Current partition reassignments:" if moves else "No partition reassignments found.")
     for move in moves:
-        parts = [f"{move.topic}-{move.partition}: replicas: {_listed(move.replicas)}."]
-        parts += [f"adding: {_listed(move.adding_replicas)}."] if move.adding_replicas else []
-        parts += [f"removing: {_listed(move.removing_replicas)}."] if move.removing_replicas else []
+        parts = [f"{move.topic}-{move.partition}: replicas: {id_list(move.replicas)}."]
+        parts += [f"adding: {id_list(move.adding_replicas)}."] if move.adding_replicas else []
+        parts += [f"removing: {id_list(move.removing_replicas)}."] if move.removing_replicas else []
         echo(" ".join(parts))
     return 0
 

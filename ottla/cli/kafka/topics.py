@@ -2,12 +2,12 @@
 
 import argparse
 import re
-from collections.abc import Iterable
 from typing import Any
 from uuid import UUID
 
 import typer
 
+from ottla.cli.common import id_list
 from ottla.cli.kafka.options import one_of, perform, properties, tool_parser
 from ottla.cli.terminal import echo
 from ottla.wire.primitives import uuid_text
@@ -127,8 +127,8 @@ async def _describe(admin: Any, topic: Any, args: argparse.Namespace) -> None:
         leader = partition.leader_id if partition.leader_id >= 0 else "none"
         echo(
             f"\tTopic: {topic.name}\tPartition: {partition.partition}\tLeader: {leader}\t"
-            f"Replicas: {_ids(partition.replicas)}\t"
-            f"Isr: {_ids(partition.isr)}\tElr: {_ids(partition.elr)}\tLastKnownElr: "
+            f"Replicas: {id_list(partition.replicas)}\t"
+            f"Isr: {id_list(partition.isr)}\tElr: {id_list(partition.elr)}\tLastKnownElr: "
         )
 
 
@@ -151,10 +151,6 @@ def _matches_filters(partition: Any, args: argparse.Namespace, minimum: int) -> 
     elif args.at_min_isr_partitions:
         matches = in_sync == minimum
     return matches
-
-
-def _ids(ids: Iterable[int]) -> str:
-    return ",".join(str(node_id) for node_id in ids)
 
 
 def kafka_get_offsets(context: typer.Context) -> None:

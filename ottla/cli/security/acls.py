@@ -1,8 +1,7 @@
 """`ottla acls`: adds, lists, removes and explains the rights of users."""
 
 import shlex
-from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -17,19 +16,6 @@ if TYPE_CHECKING:
     from ottla.client.admin import Admin
 
 app = typer.Typer(no_args_is_help=True, help="Add, list, remove and explain access control rules (ACLs).")
-
-T = TypeVar("T")
-
-
-def ask_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
-    """Run a short request with an admin client."""
-    from ottla.client.admin import Admin
-
-    async def connected() -> T:
-        async with Admin(bootstrap) as admin:
-            return await work(admin)
-
-    return common.ask(connected())
 
 
 @app.command()
@@ -60,14 +46,14 @@ def add(
     acls = options.RequestedAcls(*names, prefixed, producer, consumer, handler).to_acls()
     if reason := options.why_never_matching(acls):
         raise typer.BadParameter(reason)
-    ask_admin(bootstrap, lambda admin: admin.create_acls(acls))
+    common.ask_admin(bootstrap, lambda admin: admin.create_acls(acls))
     options.print_acls(acls, json=json, done="added")
     for acl in filter(readable_copies.denies_reading, acls):
         _warn_of_copies(bootstrap, acl)
 
 
 def _warn_of_copies(bootstrap: str, denied: pb.Acl) -> None:
-    for line in ask_admin(bootstrap, lambda admin: readable_copies.warnings(admin, denied)):
+    for line in common.ask_admin(bootstrap, lambda admin: readable_copies.warnings(admin, denied)):
         echo(line, err=True)
 
 
@@ -103,7 +89,7 @@ def remove(
     if principal and any(requested):
         raise typer.BadParameter("--principal removes all ACLs of a principal: use --allow or --deny to remove some")
     filters = [pb.Acl(principal=principal)] if principal else requested.to_acls()
-    removed = ask_admin(bootstrap, lambda admin: admin.delete_acls(filters))
+    removed = common.ask_admin(bootstrap, lambda admin: admin.delete_acls(filters))
     if not removed:
         common.fail("there is no such ACL: `ottla acls list` shows all")
     options.print_acls(removed, json=json, done="removed")
@@ -132,7 +118,7 @@ def list_acls(
             {acl.SerializeToString(): acl for acl_filter in filters for acl in await admin.acls(acl_filter)}.values()
         )
 
-    options.print_acls(ask_admin(bootstrap, work), json=json)
+    options.print_acls(common.ask_admin(bootstrap, work), json=json)
 
 
 @app.command()
@@ -172,7 +158,9 @@ def explain(
         )
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--operation") from None
-    response = ask_admin(bootstrap, lambda admin: admin.explain_access(principal, operation, *resources[0], host=host))
+    response = common.ask_admin(
+        bootstrap, lambda admin: admin.explain_access(principal, operation, *resources[0], host=host)
+    )
     _print_explanation(requested, response, json=json)
     if not response.allowed:
         if (requested.operation, requested.resource_type) == (pb.ACL_OPERATION_READ, pb.ACL_RESOURCE_TYPE_TOPIC):

@@ -10,7 +10,6 @@ import typer
 
 from ottla.certificates.secret_files import write_private
 from ottla.cli import common
-from ottla.cli.security.acls import ask_admin
 from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
 from ottla.client.security.user_login import toml_text
@@ -85,7 +84,7 @@ def create(
         await admin.set_password(name, password, mechanisms=mechanisms, iterations=iterations)
         return True
 
-    if not ask_admin(bootstrap, work):
+    if not common.ask_admin(bootstrap, work):
         common.fail(f"user {name!r} already exists: use rotate to change its password")
     _report(name, f"created user {name}", password if generate else None, config, json=json)
 
@@ -112,14 +111,14 @@ def rotate(
             iterations=max(credential.iterations for credential in user.credentials),
         )
 
-    ask_admin(bootstrap, work)
+    common.ask_admin(bootstrap, work)
     _report(name, f"changed the password of {name}", password if generate else None, config, json=json)
 
 
 @app.command()
 def delete(name: UserName, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Delete a user's credentials. Its ACLs are kept: remove them with `ottla acls remove --principal User:NAME`."""
-    ask_admin(bootstrap, lambda admin: admin.delete_user(name))
+    common.ask_admin(bootstrap, lambda admin: admin.delete_user(name))
     _report(name, f"deleted user {name}", None, None, json=json)
 
 
@@ -128,7 +127,7 @@ def list_users(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: com
     """List the users that have a password, with their mechanisms and iterations."""
     users = {
         user.name: {mechanism_name(credential.mechanism): credential.iterations for credential in user.credentials}
-        for user in ask_admin(bootstrap, lambda admin: admin.users())
+        for user in common.ask_admin(bootstrap, lambda admin: admin.users())
     }
     if json:
         common.print_json([{"name": name, "iterations": iterations} for name, iterations in users.items()])
