@@ -11,6 +11,8 @@ from ottla.errors import ErrorCode, OttlaError
 
 ACTIVE_INDEX_LEVEL = 7
 """The first level at which a log's checkpoint has the indexes of its active segment, and recent producer snapshots."""
+CURSOR_KEYS_LEVEL = 7
+"""The first level at which a cursor says which keys its read had, and whether it began with `tail`."""
 
 
 class UnknownFormatError(OttlaError):
@@ -50,6 +52,7 @@ REPLICATION = Format("replication protocol")
 DELAYED_RECORD = Format("delayed record")
 MANIFEST = Format("manifest")
 RESTORE_POINT = Format("restore point")
+CURSOR = Format("cursor", (1, CURSOR_KEYS_LEVEL))
 
 # A node writes these before it knows the level, so they keep their version and only get optional fields.
 IDENTITY_FILE = Format("identity file")

@@ -220,7 +220,9 @@ class PublishConditionalRequest(_message.Message):
     PUBLISH_FIELD_NUMBER: _builtins.int
     CURSOR_FIELD_NUMBER: _builtins.int
     cursor: _builtins.str
-    """The cursor of the last response of Read that your decision has taken into account."""
+    """The cursor of the last response of Read that your decision has taken into account. If that read had keys, they must
+    include those of all records, and it must not have begun with tail. Otherwise the call fails with INVALID_ARGUMENT.
+    """
     @_builtins.property
     def publish(self) -> Global___PublishRequest:
         """It needs a request id, and cannot have a delay. All records need keys, and must go to the same partition."""
@@ -338,11 +340,15 @@ class ReadRequest(_message.Message):
     TAIL_FIELD_NUMBER: _builtins.int
     SKIP_DELETED_FIELD_NUMBER: _builtins.int
     KEY_PARTITION_ONLY_FIELD_NUMBER: _builtins.int
+    KEYS_FIELD_NUMBER: _builtins.int
+    KEY_TEXTS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     start: Global___StartPosition.ValueType
     """LATEST starts before the oldest open transaction of each partition, as in Kafka."""
     cursor: _builtins.str
-    """The cursor of the last response that you have processed. It overrides start, start_time, tail and start_offsets."""
+    """The cursor of the last response that you have processed. It overrides start, start_time, tail and start_offsets.
+    After a call with keys, it continues only calls with the same keys or some of them.
+    """
     key: _builtins.bytes
     """Only records with exactly this key. The node still scans all selected partitions, and quotas count those bytes."""
     key_text: _builtins.str
@@ -362,7 +368,7 @@ class ReadRequest(_message.Message):
     tail: _builtins.int
     """Instead of start: each partition starts this many offsets before the place where LATEST starts, or at its first
     record. You get fewer records if compaction or transactions have left gaps, or if a key filters them. start may be
-    LATEST as well.
+    LATEST as well. PublishConditional refuses the cursors of such a read, also after it was resumed.
     """
     skip_deleted: _builtins.bool
     """If unread records were deleted, continue at the first record that is left, instead of ending with OUT_OF_RANGE. See
@@ -371,7 +377,7 @@ class ReadRequest(_message.Message):
     key_partition_only: _builtins.bool
     """With a key, and without partitions: read only the partition that Publish chooses for it. Records that another
     partitioner has put elsewhere are missed. If added partitions move the key, the call ends with OUT_OF_RANGE, also
-    when it is resumed.
+    when it is resumed. Several keys must belong to the same partition.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
@@ -386,6 +392,16 @@ class ReadRequest(_message.Message):
     @_builtins.property
     def start_offsets(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
         """The first offset to read, by partition. The other partitions follow start, start_time or tail."""
+
+    @_builtins.property
+    def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """Like key, for several: only records with one of these keys. A call has at most ten keys in all its fields together.
+        More than one needs metadata level 7.
+        """
+
+    @_builtins.property
+    def key_texts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Like keys, for text."""
 
     def __init__(
         self,
@@ -405,10 +421,12 @@ class ReadRequest(_message.Message):
         tail: _builtins.int | None = ...,
         skip_deleted: _builtins.bool = ...,
         key_partition_only: _builtins.bool = ...,
+        keys: _abc.Iterable[_builtins.bytes] | None = ...,
+        key_texts: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_tail", b"_tail", "key", b"key", "start_time", b"start_time", "tail", b"tail"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_tail", b"_tail", "cursor", b"cursor", "keepalive_ms", b"keepalive_ms", "key", b"key", "key_partition_only", b"key_partition_only", "key_text", b"key_text", "max_response_bytes", b"max_response_bytes", "partitions", b"partitions", "skip_deleted", b"skip_deleted", "start", b"start", "start_offsets", b"start_offsets", "start_time", b"start_time", "stop_when_caught_up", b"stop_when_caught_up", "tail", b"tail", "text", b"text", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_tail", b"_tail", "cursor", b"cursor", "keepalive_ms", b"keepalive_ms", "key", b"key", "key_partition_only", b"key_partition_only", "key_text", b"key_text", "key_texts", b"key_texts", "keys", b"keys", "max_response_bytes", b"max_response_bytes", "partitions", b"partitions", "skip_deleted", b"skip_deleted", "start", b"start", "start_offsets", b"start_offsets", "start_time", b"start_time", "stop_when_caught_up", b"stop_when_caught_up", "tail", b"tail", "text", b"text", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
     _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
@@ -438,7 +456,8 @@ class ReadResponse(_message.Message):
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionRecord]:
         """In order within each partition, including tombstones and expired records. Empty in keepalives, and in the first
-        response, which confirms the start.
+        response, which confirms the start. Also empty, at most ten times a second, if the cursor has only passed records
+        that you do not get, such as those of other keys or of aborted transactions.
         """
 
     @_builtins.property

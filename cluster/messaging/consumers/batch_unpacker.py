@@ -25,12 +25,12 @@ the event loop, and a publish needs about twenty of them."""
 class BatchUnpacker:
     """Decodes batches. One that cannot be decoded yields its placeholder."""
 
-    def __init__(self, batches: Buffer, offset: int, partition_name: str, key: bytes | None = None) -> None:
-        """Skip the records before `offset`, and with a `key` also the batches that cannot contain it.
+    def __init__(self, batches: Buffer, offset: int, partition_name: str, keys: frozenset[bytes] | None = None) -> None:
+        """Skip the records before `offset`, and with `keys` also the batches that cannot contain any of them.
 
         `partition_name` names the partition in messages, such as orders-0.
         """
-        self._key = key
+        self._keys = keys
         self._batches = memoryview(batches)
         self._headers = iter_headers(self._batches)
         self._offset = offset
@@ -46,7 +46,7 @@ class BatchUnpacker:
         Raises CorruptBatchError for a wrong checksum.
         """
         records: list[Record] = []
-        divisor = 1 if self._key is None else SCAN_STEP_DIVISOR
+        divisor = 1 if self._keys is None else SCAN_STEP_DIVISOR
         opened, yield_budget, max_bytes = 0, YieldBudget(1 / divisor), self.unpacked_bytes + MAX_BYTES_PER_STEP
         max_records = MAX_RECORDS_PER_STEP // divisor
         while len(records) < max_records and not (records and opened >= MAX_BATCHES_PER_STEP):
@@ -89,7 +89,7 @@ class BatchUnpacker:
                 data = unpacked(header, batch)
             else:
                 data = await run_in_cpu_thread(unpacked, header, batch)
-            if self._key is None or may_have_key(data, self._key):
+            if self._keys is None or any(may_have_key(data, key) for key in self._keys):
                 self._records = decode_records(header, data)
                 self.unpacked_bytes += len(data)
         except UNREADABLE as error:

@@ -17,15 +17,15 @@ SHARED_RECORDS_MAX = MAX_BATCHES_PER_STEP
 class OpenBatches:
     """The result of one read, which is decoded in portions."""
 
-    def __init__(self, fetched: Fetched, offset: int, end_offset: int, key: bytes | None = None) -> None:
-        """With a `key`, batches that do not contain it may be left out."""
+    def __init__(self, fetched: Fetched, offset: int, end_offset: int, keys: frozenset[bytes] | None = None) -> None:
+        """With `keys`, batches that contain none of them may be left out."""
         self.partition = fetched.partition
         self.end_offset = end_offset
         self.size = len(fetched.batches)
         self.is_last = end_offset >= fetched.last_stable_offset
         self.records: Sequence[Record] = ()
         """The decoded records that follow the cursor."""
-        self.unpacker = BatchUnpacker(fetched.batches, offset, f"{fetched.topic}-{fetched.partition}", key)
+        self.unpacker = BatchUnpacker(fetched.batches, offset, f"{fetched.topic}-{fetched.partition}", keys)
         self.epochs = LeaderEpochs(
             (header.partition_leader_epoch, header.base_offset) for _, header in iter_headers(fetched.batches)
         )

@@ -4,8 +4,9 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from ottla.cluster.messaging.consumers.log_continuity import DiscontinuityError, TopicRecreatedError
-from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX, Cursor
+from ottla.cluster.messaging.reading.cursor import FULL_COVERAGE, PARTITIONS_MAX, Coverage, Cursor
 from ottla.cluster.services.offsets import OffsetQuery
+from ottla.common.formats import CURSOR_KEYS_LEVEL
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.kraft.metadata.image import TopicImage
@@ -28,14 +29,29 @@ class ReadOptions(NamedTuple):
     """Empty for those of the cursor, or else for the whole topic."""
     start: OffsetQuery
     timestamp_ms: int
-    tail: int
+    tail: int | None
     """How many offsets before `start` to begin."""
     offsets: Mapping[int, int]
     cursor: Cursor | None
-    key: bytes | None
+    keys: frozenset[bytes] | None
+    """None for all keys."""
     key_partition_only: bool
     skips_deleted: bool
     stops_at_end: bool
+
+    def coverage(self, metadata_level: int) -> Coverage:
+        """Return what the cursors of this call are good for. Raises InvalidRequestError."""
+        earlier = Coverage(began_with_tail=self.tail is not None) if self.cursor is None else self.cursor.coverage
+        coverage = earlier.narrowed_to(self.keys)
+        if metadata_level >= CURSOR_KEYS_LEVEL:
+            return coverage
+        if self.keys is not None and len(self.keys) > 1:
+            raise InvalidRequestError(
+                f"a Read of {len(self.keys)} keys needs metadata level {CURSOR_KEYS_LEVEL}, but the cluster has "
+                f"{metadata_level}: upgrade all nodes, and run `ottla cluster raise-level {CURSOR_KEYS_LEVEL}`"
+            )
+        # The client may continue at a node that reads only version 1.
+        return FULL_COVERAGE
 
     def selection(self, topic: TopicImage) -> frozenset[int]:
         """Return the selected partitions, or none for the whole topic.
@@ -68,19 +84,32 @@ class ReadOptions(NamedTuple):
         return selection
 
     def key_partition(self, topic: TopicImage, cursor: Cursor | None) -> int:
-        """Return the partition that Publish chooses for the key. Raises KeyMovedError if the cursor is for another."""
-        assert self.key is not None
-        partition = partition_for_key(self.key, len(topic.partitions))
-        if cursor is None:
-            return partition
-        # A call without the option returns cursors of the whole topic.
-        before = [partition_for_key(self.key, len(cursor.positions))] if cursor.is_whole_topic else [*cursor.positions]
-        if before != [partition]:
-            raise KeyMovedError(
-                f"the key now belongs to {topic.name}-{partition}, because partitions were added or the cursor is from "
-                "another request: start again without the cursor and without key_partition_only"
+        """Return the partition that Publish chooses for the keys.
+
+        Raises KeyMovedError if the cursor is for another, and InvalidRequestError if there are several.
+        """
+        assert self.keys is not None
+        partitions = {_partition_of(key, topic, cursor) for key in sorted(self.keys)}
+        if len(partitions) > 1:
+            raise InvalidRequestError(
+                f"the keys belong to {len(partitions)} partitions of {topic.name}, but key_partition_only reads one: "
+                "omit it, or read each key in a call of its own"
             )
+        return partitions.pop()
+
+
+def _partition_of(key: bytes, topic: TopicImage, cursor: Cursor | None) -> int:
+    partition = partition_for_key(key, len(topic.partitions))
+    if cursor is None:
         return partition
+    # A call without key_partition_only returns cursors of the whole topic.
+    before = [partition_for_key(key, len(cursor.positions))] if cursor.is_whole_topic else [*cursor.positions]
+    if before != [partition]:
+        raise KeyMovedError(
+            f"the key now belongs to {topic.name}-{partition}, because partitions were added or the cursor is from "
+            "another request: start again without the cursor and without key_partition_only"
+        )
+    return partition
 
 
 def check_partition_count(topic: str, partitions: Collection[int]) -> None:

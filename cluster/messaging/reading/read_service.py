@@ -89,6 +89,7 @@ class ReadService:
         if topic is None:
             name = options.topic[:250]
             raise UnknownTopicError(f"there is no topic {name!r}: `ottla topics create {name}` creates it")
+        coverage = options.coverage(image.metadata_level)
         selection, leaders = options.selection(topic), self._node.leaders
         once = StartFinder(leaders.call_once, options, topic.topic_id, image.offset)
         retrying = once._replace(ask_leader=partial(leaders.call, timeout_s=START_TIMEOUT_S))
@@ -101,7 +102,9 @@ class ReadService:
                 # The wait for a leader takes no slot.
                 starts[failed] = await retrying.find_start(failed)
         starts = {index: starts[index] for index in partitions}
-        return TopicReader(self._node, self.waits, options, topic, starts, reads_whole_topic=not selection)
+        return TopicReader(
+            self._node, self.waits, options, topic, starts, coverage=coverage, reads_whole_topic=not selection
+        )
 
     @asynccontextmanager
     async def _start_slot(self, topic: str, partitions: int, max_queue_s: float) -> AsyncIterator[None]:

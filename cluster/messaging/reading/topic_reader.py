@@ -23,7 +23,7 @@ from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.log_continuity import Continuation, TopicRecreatedError
 from ottla.cluster.messaging.consumers.lost_records import LostRecordsError, confirmed_loss
 from ottla.cluster.messaging.consumers.partition_leader_client import ReadBatches
-from ottla.cluster.messaging.reading.cursor import Cursor, Position
+from ottla.cluster.messaging.reading.cursor import Coverage, Cursor, Position
 from ottla.cluster.messaging.reading.open_batches import SHARED_BYTES_MAX, OpenBatches
 from ottla.cluster.messaging.reading.read_options import ReadOptions, check_partition_count
 from ottla.cluster.messaging.reading.record_waits import RecordWaits
@@ -45,6 +45,7 @@ class TopicReader:
         topic: TopicImage,
         starts: Mapping[int, PartitionStart],
         *,
+        coverage: Coverage,
         reads_whole_topic: bool,
     ) -> None:
         """`starts` has the partitions to read. The reader has caught up at their end offsets."""
@@ -57,7 +58,9 @@ class TopicReader:
         # The client's cursor keeps the positions of the partitions that this call does not read.
         earlier = options.cursor or Cursor(topic.topic_id, reads_whole_topic, {})
         positions = earlier.positions | {index: start.position for index, start in starts.items()}
-        self.cursor = Cursor(topic.topic_id, earlier.is_whole_topic, positions)
+        self.cursor = Cursor(topic.topic_id, earlier.is_whole_topic, positions, coverage)
+        self.has_moved = False
+        """Whether the cursor has changed. The caller resets this when it sends the cursor."""
         self.skipped_partitions = [index for index, start in starts.items() if start.has_skipped]
         """Where the cursor has passed deleted records. The caller sends this with the cursor, and empties it."""
         self._end_offsets = {index: end for index, (position, end, _) in starts.items() if position.offset < end}
@@ -107,7 +110,7 @@ class TopicReader:
         if self._follows_new_partitions:
             check_partition_count(topic.name, topic.partitions)
             for index in range(len(self._topic.partitions), len(topic.partitions)):
-                self.cursor.positions[index] = Position(0)
+                self._move_cursor(index, Position(0))
                 self._ready[index] = None
         self._topic = topic
 
@@ -148,7 +151,7 @@ class TopicReader:
         end_offset = (
             min(fetched.next_offset, self._end_offsets[partition]) if self._stops_at_end else fetched.next_offset
         )
-        self.batches = OpenBatches(fetched, query.offset, end_offset, self._options.key)
+        self.batches = OpenBatches(fetched, query.offset, end_offset, self._options.keys)
 
     def _may_skip(self, code: int) -> bool:
         return self._options.skips_deleted and code == ErrorCode.OFFSET_OUT_OF_RANGE
@@ -164,6 +167,7 @@ class TopicReader:
             self._ready[partition] = None
 
     def _move_cursor(self, partition: int, position: Position) -> None:
+        self.has_moved |= self.cursor.positions.get(partition) != position
         self.cursor.positions[partition] = position
         if partition in self._end_offsets and position.offset >= self._end_offsets[partition]:
             del self._end_offsets[partition]

@@ -23,6 +23,7 @@ ALTERNATIVES: Mapping[str, tuple[tuple[str, ...], ...]] = {
     "ReadRequest": (
         *((), ("start",), ("start_time",), ("start_offsets",), ("partitions",), ("cursor",), ("key",), ("key_text",)),
         *(("keepalive_ms", "max_response_bytes"), ("tail",), ("key_text", "key_partition_only")),
+        *(("keys", "key_texts"), ("key_texts", "key_partition_only")),
     ),
     "NewTopic": (("partitions", "replication_factor"), ("assignments",)),
 }

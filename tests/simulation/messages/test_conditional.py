@@ -89,6 +89,26 @@ async def test_only_a_record_with_one_of_the_keys_after_the_cursor_is_a_conflict
         assert await book(cluster, await cursor_of(cluster), "ben again", "12B", node=node) == "offset 7"
 
 
+async def test_the_cursor_of_a_read_with_keys_is_good_only_for_these() -> None:
+    async with running() as cluster:
+        cursor = await cursor_of(cluster, key_texts=["12A", "12B"])
+        status = await book(cluster, cursor, "anna", "12A", "12C")
+        assert status.startswith("INVALID_ARGUMENT: this request needs the key '12C', but the cursor")
+        assert await book(cluster, cursor, "ben", "12A", "12B") == "offset 0"
+
+
+async def test_a_read_that_began_with_tail_gives_no_condition_even_after_it_was_resumed() -> None:
+    async with running() as cluster:
+        cursor = await cursor_of(cluster, tail=1)
+        for fields in ({}, {"key_text": "12A"}, {"key_text": "12A", "partitions": [0]}):
+            assert "from a Read that began with `tail`" in await book(cluster, cursor, "anna", "12A")
+            cursor = await cursor_of(cluster, cursor=cursor, **fields)
+        assert (await book(cluster, cursor, "anna", "12A")).startswith("INVALID_ARGUMENT")
+        latest = await cursor_of(cluster, start=pb.START_POSITION_LATEST)
+        # A cursor overrides `tail`, so this read skips nothing.
+        assert await book(cluster, await cursor_of(cluster, cursor=latest, tail=1), "ben", "12A") == "offset 0"
+
+
 async def test_a_cursor_may_point_into_a_batch() -> None:
     async with running() as cluster:
         await cluster.publish("committed")

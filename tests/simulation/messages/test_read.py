@@ -62,7 +62,8 @@ async def test_a_reader_starts_where_it_asks_to(node: int) -> None:
         for fields, values in starts:
             reader = await snapshot(cluster, node, **fields)
             assert ("".join(reader.values), len(reader.responses[0].records)) == (values, 0), fields
-            assert (await snapshot(cluster, node, cursor=reader.cursor, tail=9)).values == [], fields
+            keys = {name: value for name, value in fields.items() if name.startswith("key")}
+            assert (await snapshot(cluster, node, cursor=reader.cursor, tail=9, **keys)).values == [], fields
 
 
 @pytest.mark.parametrize(("size", "decodings"), [(3000, 1), (4090, 3)])
@@ -236,6 +237,62 @@ async def test_a_reader_of_a_keys_partition_ends_when_the_key_moves() -> None:
             assert resumed.values == ["new"]
 
 
+async def test_a_cursor_continues_only_reads_of_keys_that_it_has_covered() -> None:
+    async with running() as cluster:
+        of_all = (await snapshot(cluster, OTHER)).cursor
+        for key in "abc":
+            await cluster.publish(key, key_text=key)
+        both = await snapshot(cluster, OTHER, cursor=of_all, keys=[b"a"], key_texts=["b"])
+        assert both.values == ["a", "b"]
+        await cluster.publish("new", key_text="a")
+        one = await snapshot(cluster, LEADER, cursor=both.cursor, key_text="a")
+        assert one.values == ["new"]
+        for cursor, keys, needed in [
+            (both.cursor, [], "all keys"),
+            (both.cursor, ["a", "c"], "the key 'c'"),
+            (one.cursor, ["a", "b"], "the key 'b'"),
+        ]:
+            status = await Reader(cluster, LEADER, cursor=cursor, key_texts=keys, stop_when_caught_up=True).end()
+            assert status.startswith(f"INVALID_ARGUMENT: this request needs {needed}, but the cursor")
+
+
+async def test_the_keys_of_a_reader_of_their_partition_must_share_it() -> None:
+    stays, moves, elsewhere = (
+        next(key for key in map(str, range(100)) if [partition_for_key(key.encode(), n) for n in (2, 3)] == partitions)
+        for partitions in ([0, 0], [0, 1], [1, 1])
+    )
+    async with running() as cluster:
+        status = await Reader(cluster, OTHER, key_texts=[stays, elsewhere], key_partition_only=True).end()
+        assert status.startswith("INVALID_ARGUMENT: the keys belong to 2 partitions")
+        reader = await Reader(cluster, OTHER, key_texts=[stays, moves], key_partition_only=True).catch_up()
+        await cluster.admin.create_partitions(TOPIC, 3)
+        assert (await reader.end(1)).startswith(f"OUT_OF_RANGE: the key now belongs to {TOPIC}-1")
+
+
+async def test_below_level_7_a_read_has_one_key_and_the_cursors_of_the_previous_release() -> None:
+    async with running(initial_metadata_level=6) as cluster:
+        assert "`ottla cluster raise-level 7`" in await Reader(cluster, OTHER, key_texts=["a", "b"]).end()
+        plain = await snapshot(cluster, OTHER)
+        assert (await snapshot(cluster, OTHER, key_text="a", tail=1)).cursor == plain.cursor
+
+
+async def test_a_cursor_that_moves_without_records_is_sent_soon_but_at_most_ten_times_a_second() -> None:
+    async with running() as cluster:
+        reader, now_s = await Reader(cluster, OTHER, key_text="mine").catch_up(), asyncio.get_running_loop().time
+        reader.responses.clear()
+        reading, began_s = asyncio.ensure_future(reader.end()), now_s()
+        for _ in range(100):
+            await cluster.publish("other", key_text="other")
+            await asyncio.sleep(0.01)
+        last = (await snapshot(cluster, OTHER, key_text="mine")).cursor
+        await until(lambda: bool(reader.responses) and reader.cursor == last, 0.2, "the moved cursor")
+        count = len(reader.responses)
+        assert 5 < count <= 10 * (now_s() - began_s) + 1
+        await asyncio.sleep(5)
+        assert len(reader.responses) == count, "a cursor that stands still waits for the keepalive"
+        reading.cancel()
+
+
 async def test_a_scan_for_a_key_decodes_only_the_batches_that_may_have_it() -> None:
     async with running() as cluster:
         for key in ("account-70", "account-7", "account-"):
@@ -385,6 +442,7 @@ async def test_mistakes_are_named() -> None:
             ({"tail": 1, "start": pb.START_POSITION_EARLIEST}, "omit start and start_time"),
             ({"key_partition_only": True}, "set a key, and no partitions"),
             ({"key_partition_only": True, "key_text": "k", "partitions": [0]}, "set a key, and no partitions"),
+            ({"keys": [b"a"], "key_texts": list("0123456789")}, "has 11 keys, and the maximum is 10"),
             ({"cursor": "12"}, "is not a cursor"),
             ({"key": bytes(20_000)}, "the maximum for Read"),
             ({"keepalive_ms": 5}, "keepalive_ms is 5"),

@@ -29,6 +29,7 @@ class GrpcPublishConditional:
         began_ns = perf_counter_ns()
         _check(request)
         cursor = parse_cursor(request.cursor)
+        cursor.coverage.check_condition(packing.key_of(record) or b"" for record in request.publish.records)
         first, *others = await self._publish.encode_batches(caller, request.publish)
         if others:
             raise InvalidRequestError(

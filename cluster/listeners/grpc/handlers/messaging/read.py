@@ -1,6 +1,7 @@
 """Read over gRPC and HTTP: streams a topic's records to a client that keeps its own cursor."""
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 
 from ottla.cluster.counters import TrafficCounters
@@ -21,7 +22,7 @@ from ottla.cluster.listeners.grpc.limits.throttling import PAUSE_MAX_S, CallThro
 from ottla.cluster.messaging.consumers.batch_read import READ_BYTES
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.consumers.record_too_large import exceeds_response
-from ottla.cluster.messaging.reading.cursor import CURSOR_BYTES_MAX, parse_cursor
+from ottla.cluster.messaging.reading.cursor import CURSOR_BYTES_MAX, KEYS_MAX, parse_cursor
 from ottla.cluster.messaging.reading.open_batches import OpenBatches
 from ottla.cluster.messaging.reading.read_options import ReadOptions
 from ottla.cluster.messaging.reading.read_service import ReadService
@@ -46,6 +47,9 @@ RECORD_OVERHEAD = 10
 """What a response adds to each record at most: its partition and its length."""
 SCAN_PAUSE_S = 0.001
 """Follows a large read whose records were mostly filtered out. Other readers pause while their responses are sent."""
+MOVED_CURSOR_S = 0.1
+"""A cursor that has moved without records is sent this long after the previous response. A conditional publish with the
+older one could conflict with aborted records, or be too old."""
 ROOM_CHECK_S = 0.05
 """While unread responses fill the listener's budget, a reader looks for room this often."""
 ROOM_TIMEOUT_S = 5.0
@@ -109,37 +113,43 @@ class _ReadSession:
         self._reader = reader
         self._reservation = reservation
         self._throttle = CallThrottle(handler.quotas, caller, CONSUMER_BYTE_RATE)
-        self._key = _key_of(request)
+        self._keys = _keys_of(request)
         self._max_bytes = min(request.max_response_bytes or DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
         self._keepalive_s = _keepalive_s(request)
         self._now_s = asyncio.get_running_loop().time
+        self._sent_s = -math.inf
+        """When the previous response was written."""
         self._prepaid_bytes = 0
         """What the quota has counted for the open batches, and their responses have not used up."""
         self._blocked_since_s: float | None = None
         """Since when the reader has had work, but no room for a response."""
 
     async def send_responses(self, write: WriteResponse) -> None:
-        """Confirm the start, and then send records and keepalives."""
+        """Confirm the start, and then send records, moved cursors and keepalives."""
         reader, has_sent_caught_up = self._reader, False
-        response, keepalive_due_s = pb.ReadResponse(), self._now_s()
+        response = pb.ReadResponse()
         while True:
             response.caught_up = reader.has_caught_up and not has_sent_caught_up
-            if response.records or response.caught_up or reader.skipped_partitions or self._now_s() >= keepalive_due_s:
+            if response.records or response.caught_up or reader.skipped_partitions or self._now_s() >= self._due_s():
                 await self._complete(response)
                 await write(response)
                 if response.caught_up and self._request.stop_when_caught_up:
                     return
-                has_sent_caught_up, keepalive_due_s = reader.has_caught_up, self._now_s() + self._keepalive_s
+                has_sent_caught_up, self._sent_s = reader.has_caught_up, self._now_s()
                 response = pb.ReadResponse()
             self._reservation.resize(self._held_bytes())
             reader.changed.clear()
             reader.check_topic()
             if pause_s := self._pause_s():
-                await self._wait_for_changes(min(pause_s, keepalive_due_s - self._now_s()))
+                await self._wait_for_changes(min(pause_s, self._due_s() - self._now_s()))
             await self._handler.service.steps.acquire()
             reader.check_topic()
             if not self._pause_s():
                 await self._add_next_records(response)
+
+    def _due_s(self) -> float:
+        """Return when the next response is due, even without records."""
+        return self._sent_s + (MOVED_CURSOR_S if self._reader.has_moved else self._keepalive_s)
 
     def _pause_s(self) -> float:
         """Return how long there is nothing to do, unless the reader changes. A reader with open batches never waits.
@@ -196,23 +206,23 @@ class _ReadSession:
         room_bytes, text = min(self._max_bytes - CURSOR_BYTES_MAX, MAX_BYTES_PER_RESPONSE), self._request.text
         records, partition = response.records, batches.partition
         for count, record in enumerate(batches.records):
-            if self._key is None or self._matches(record, partition):
+            if self._keys is None or self._matches(record, partition, self._keys):
                 room_bytes -= plain_records.encoded_size(record) + RECORD_OVERHEAD
                 if room_bytes < 0 and records:
                     return count
                 plain_records.put(records.add(partition=partition).record, record, text=text)
         return len(batches.records)
 
-    def _matches(self, record: Record, partition: int) -> bool:
-        """A batch that cannot be decoded may contain the key, so its placeholder is sent, too."""
+    def _matches(self, record: Record, partition: int, keys: frozenset[bytes]) -> bool:
+        """A batch that cannot be decoded may contain a key, so its placeholder is sent, too."""
         if record.key is not None:
-            return record.key == self._key
+            return record.key in keys
         return placeholder_reason(f"{self._request.topic}-{partition}", record) is not None
 
     async def _complete(self, response: pb.ReadResponse) -> None:
         """Add the cursor to a response, check it, and count it."""
         topic = self._request.topic
-        response.cursor = self._reader.cursor.to_text()
+        response.cursor, self._reader.has_moved = self._reader.cursor.to_text(), False
         if skipped := self._reader.skipped_partitions:
             response.skipped_partitions.extend(skipped)
             skipped.clear()
@@ -249,7 +259,11 @@ def _options(request: pb.ReadRequest) -> ReadOptions:
         raise InvalidRequestError(f"max_response_bytes is {value}: use at least {RESPONSE_BYTES_MIN}, or omit it")
     if (value := min(request.start_offsets.values(), default=0)) < 0:
         raise InvalidRequestError(f"start_offsets has the offset {value}: use `start` for the beginning or the end")
-    if request.key_partition_only and (_key_of(request) is None or request.partitions):
+    if (keys := _keys_of(request)) is not None and len(keys) > KEYS_MAX:
+        raise InvalidRequestError(
+            f"the request has {len(keys)} keys, and the maximum is {KEYS_MAX}: omit them to read all keys"
+        )
+    if request.key_partition_only and (keys is None or request.partitions):
         raise InvalidRequestError("key_partition_only chooses the partition by the key: set a key, and no partitions")
     start, timestamp_ms = _start(request)
     return ReadOptions(
@@ -257,18 +271,21 @@ def _options(request: pb.ReadRequest) -> ReadOptions:
         partitions=frozenset(request.partitions),
         start=start,
         timestamp_ms=timestamp_ms,
-        tail=request.tail,
+        tail=request.tail if request.HasField("tail") else None,
         offsets=dict(request.start_offsets),
         cursor=parse_cursor(request.cursor) if request.cursor else None,
-        key=_key_of(request),
+        keys=keys,
         key_partition_only=request.key_partition_only,
         skips_deleted=request.skip_deleted,
         stops_at_end=request.stop_when_caught_up,
     )
 
 
-def _key_of(request: pb.ReadRequest) -> bytes | None:
-    return request.key if request.HasField("key") else request.key_text.encode() or None
+def _keys_of(request: pb.ReadRequest) -> frozenset[bytes] | None:
+    keys = [*request.keys, *(text.encode() for text in request.key_texts)]
+    if request.HasField("key") or request.key_text:
+        keys.append(request.key or request.key_text.encode())
+    return frozenset(keys) or None
 
 
 def _keepalive_s(request: pb.ReadRequest) -> float:
