@@ -34,8 +34,10 @@ REPEAT_CHANCE = 0.2
 class CounterClient(ReadClient):
     """Keeps the value of each counter at its cursor."""
 
-    def __init__(self, setup: ClientSetup, increments: Increments) -> None:
+    def __init__(self, setup: ClientSetup, increments: Increments, only_key: str = "") -> None:
+        """With `only_key`, the client reads no other counter."""
         super().__init__(setup)
+        self._only_key = only_key
         self._increments = increments
         self._request_ids = (f"{setup.kind}-{number}" for number in itertools.count())
         self._values: dict[str, int] = {}
@@ -44,7 +46,7 @@ class CounterClient(ReadClient):
 
     async def catch_up(self) -> None:
         """Read to the end of the topic. Raises ClientError."""
-        request = pb.ReadRequest(cursor=self._cursor, text=True, stop_when_caught_up=True)
+        request = pb.ReadRequest(cursor=self._cursor, key_text=self._only_key, text=True, stop_when_caught_up=True)
         async with aclosing(self.read_responses(request)) as responses:
             async for response in responses:
                 for received in response.records:
@@ -102,10 +104,10 @@ class CounterClients:
         )
 
     def start_counters(self, tasks: asyncio.TaskGroup) -> None:
-        """Start the clients."""
-        self._tasks = [
-            tasks.create_task(self._run_client(f"client{number}")) for number in range(self._workload.clients)
-        ]
+        """Start the clients. Every third one reads and increments only one counter."""
+        for number in range(self._workload.clients):
+            only_key = self._keys[number % len(self._keys)] if number % 3 == 2 else ""
+            self._tasks.append(tasks.create_task(self._run_client(f"client{number}", only_key)))
 
     async def finish_counters(self, timeout_s: float) -> None:
         """Stop the clients, increment a counter once more, and check the log."""
@@ -134,14 +136,14 @@ class CounterClients:
                     return
             await asyncio.sleep(RETRY_S)
 
-    async def _connect(self, name: str) -> CounterClient:
+    async def _connect(self, name: str, only_key: str = "") -> CounterClient:
         setup = ClientSetup(name, self._target.grpc, self.topic, PARTITIONS, seed=f"{self._seed} counters {name}")
-        client = CounterClient(setup, self._increments)
+        client = CounterClient(setup, self._increments, only_key)
         await client.connect()
         return client
 
-    async def _run_client(self, name: str) -> None:
-        client, rng = await self._connect(name), random.Random(f"{self._seed} increments {name}")
+    async def _run_client(self, name: str, only_key: str) -> None:
+        client, rng = await self._connect(name, only_key), random.Random(f"{self._seed} increments {name}")
         repeats: list[tuple[Increment, str]] = []
 
         async def send(increment: Increment, cursor: str) -> None:
@@ -160,7 +162,7 @@ class CounterClients:
                     if rng.random() > STALE_CHANCE:
                         await client.catch_up()
                 # Requests that are sent together reach the leader in one round.
-                requests = [client.decide(rng.choice(self._keys)) for _ in range(rng.randint(1, 3))]
+                requests = [client.decide(only_key or rng.choice(self._keys)) for _ in range(rng.randint(1, 3))]
                 requests += [repeats.pop(0) for _ in repeats[:2]]
                 await asyncio.gather(*(send(increment, cursor) for increment, cursor in requests if cursor))
                 await asyncio.sleep(rng.uniform(0, 4 / self._workload.rate))
