@@ -56,6 +56,7 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     ERROR_CODE_CLUSTER_AUTHORIZATION_FAILED: _ErrorCode.ValueType  # 31
     ERROR_CODE_INVALID_TIMESTAMP: _ErrorCode.ValueType  # 32
     ERROR_CODE_UNSUPPORTED_SASL_MECHANISM: _ErrorCode.ValueType  # 33
+    ERROR_CODE_ILLEGAL_SASL_STATE: _ErrorCode.ValueType  # 34
     ERROR_CODE_UNSUPPORTED_VERSION: _ErrorCode.ValueType  # 35
     ERROR_CODE_TOPIC_ALREADY_EXISTS: _ErrorCode.ValueType  # 36
     ERROR_CODE_INVALID_PARTITIONS: _ErrorCode.ValueType  # 37
@@ -77,14 +78,18 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     ERROR_CODE_SECURITY_DISABLED: _ErrorCode.ValueType  # 54
     ERROR_CODE_OPERATION_NOT_ATTEMPTED: _ErrorCode.ValueType  # 55
     ERROR_CODE_KAFKA_STORAGE_ERROR: _ErrorCode.ValueType  # 56
+    ERROR_CODE_SASL_AUTHENTICATION_FAILED: _ErrorCode.ValueType  # 58
     ERROR_CODE_UNKNOWN_PRODUCER_ID: _ErrorCode.ValueType  # 59
     ERROR_CODE_REASSIGNMENT_IN_PROGRESS: _ErrorCode.ValueType  # 60
     ERROR_CODE_NON_EMPTY_GROUP: _ErrorCode.ValueType  # 68
     ERROR_CODE_GROUP_ID_NOT_FOUND: _ErrorCode.ValueType  # 69
+    ERROR_CODE_FETCH_SESSION_ID_NOT_FOUND: _ErrorCode.ValueType  # 70
+    ERROR_CODE_INVALID_FETCH_SESSION_EPOCH: _ErrorCode.ValueType  # 71
     ERROR_CODE_FENCED_LEADER_EPOCH: _ErrorCode.ValueType  # 74
     ERROR_CODE_UNKNOWN_LEADER_EPOCH: _ErrorCode.ValueType  # 75
     ERROR_CODE_UNSUPPORTED_COMPRESSION_TYPE: _ErrorCode.ValueType  # 76
     ERROR_CODE_STALE_BROKER_EPOCH: _ErrorCode.ValueType  # 77
+    ERROR_CODE_OFFSET_NOT_AVAILABLE: _ErrorCode.ValueType  # 78
     ERROR_CODE_MEMBER_ID_REQUIRED: _ErrorCode.ValueType  # 79
     ERROR_CODE_PREFERRED_LEADER_NOT_AVAILABLE: _ErrorCode.ValueType  # 80
     ERROR_CODE_GROUP_MAX_SIZE_REACHED: _ErrorCode.ValueType  # 81
@@ -116,13 +121,20 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     ERROR_CODE_UNSUPPORTED_ASSIGNOR: _ErrorCode.ValueType  # 112
     ERROR_CODE_STALE_MEMBER_EPOCH: _ErrorCode.ValueType  # 113
     ERROR_CODE_TRANSACTION_ABORTABLE: _ErrorCode.ValueType  # 120
+    ERROR_CODE_INVALID_RECORD_STATE: _ErrorCode.ValueType  # 121
+    ERROR_CODE_SHARE_SESSION_NOT_FOUND: _ErrorCode.ValueType  # 122
+    ERROR_CODE_INVALID_SHARE_SESSION_EPOCH: _ErrorCode.ValueType  # 123
+    ERROR_CODE_FENCED_STATE_EPOCH: _ErrorCode.ValueType  # 124
     ERROR_CODE_INVALID_VOTER_KEY: _ErrorCode.ValueType  # 125
     ERROR_CODE_DUPLICATE_VOTER: _ErrorCode.ValueType  # 126
     ERROR_CODE_VOTER_NOT_FOUND: _ErrorCode.ValueType  # 127
     ERROR_CODE_INVALID_REGULAR_EXPRESSION: _ErrorCode.ValueType  # 128
+    ERROR_CODE_SHARE_SESSION_LIMIT_REACHED: _ErrorCode.ValueType  # 133
+    ERROR_CODE_KEY_CONFLICT: _ErrorCode.ValueType  # 1000
+    ERROR_CODE_CURSOR_TOO_OLD: _ErrorCode.ValueType  # 1001
 
 class ErrorCode(_ErrorCode, metaclass=_ErrorCodeEnumTypeWrapper):
-    """Kafka's error codes, with their names."""
+    """Kafka's error codes, with their names. Those from 1000 on are Ottla's own."""
 
 ERROR_CODE_UNSPECIFIED: ErrorCode.ValueType  # 0
 """No error."""
@@ -157,6 +169,7 @@ ERROR_CODE_GROUP_AUTHORIZATION_FAILED: ErrorCode.ValueType  # 30
 ERROR_CODE_CLUSTER_AUTHORIZATION_FAILED: ErrorCode.ValueType  # 31
 ERROR_CODE_INVALID_TIMESTAMP: ErrorCode.ValueType  # 32
 ERROR_CODE_UNSUPPORTED_SASL_MECHANISM: ErrorCode.ValueType  # 33
+ERROR_CODE_ILLEGAL_SASL_STATE: ErrorCode.ValueType  # 34
 ERROR_CODE_UNSUPPORTED_VERSION: ErrorCode.ValueType  # 35
 ERROR_CODE_TOPIC_ALREADY_EXISTS: ErrorCode.ValueType  # 36
 ERROR_CODE_INVALID_PARTITIONS: ErrorCode.ValueType  # 37
@@ -178,14 +191,18 @@ ERROR_CODE_TRANSACTIONAL_ID_AUTHORIZATION_FAILED: ErrorCode.ValueType  # 53
 ERROR_CODE_SECURITY_DISABLED: ErrorCode.ValueType  # 54
 ERROR_CODE_OPERATION_NOT_ATTEMPTED: ErrorCode.ValueType  # 55
 ERROR_CODE_KAFKA_STORAGE_ERROR: ErrorCode.ValueType  # 56
+ERROR_CODE_SASL_AUTHENTICATION_FAILED: ErrorCode.ValueType  # 58
 ERROR_CODE_UNKNOWN_PRODUCER_ID: ErrorCode.ValueType  # 59
 ERROR_CODE_REASSIGNMENT_IN_PROGRESS: ErrorCode.ValueType  # 60
 ERROR_CODE_NON_EMPTY_GROUP: ErrorCode.ValueType  # 68
 ERROR_CODE_GROUP_ID_NOT_FOUND: ErrorCode.ValueType  # 69
+ERROR_CODE_FETCH_SESSION_ID_NOT_FOUND: ErrorCode.ValueType  # 70
+ERROR_CODE_INVALID_FETCH_SESSION_EPOCH: ErrorCode.ValueType  # 71
 ERROR_CODE_FENCED_LEADER_EPOCH: ErrorCode.ValueType  # 74
 ERROR_CODE_UNKNOWN_LEADER_EPOCH: ErrorCode.ValueType  # 75
 ERROR_CODE_UNSUPPORTED_COMPRESSION_TYPE: ErrorCode.ValueType  # 76
 ERROR_CODE_STALE_BROKER_EPOCH: ErrorCode.ValueType  # 77
+ERROR_CODE_OFFSET_NOT_AVAILABLE: ErrorCode.ValueType  # 78
 ERROR_CODE_MEMBER_ID_REQUIRED: ErrorCode.ValueType  # 79
 ERROR_CODE_PREFERRED_LEADER_NOT_AVAILABLE: ErrorCode.ValueType  # 80
 ERROR_CODE_GROUP_MAX_SIZE_REACHED: ErrorCode.ValueType  # 81
@@ -217,10 +234,17 @@ ERROR_CODE_UNRELEASED_INSTANCE_ID: ErrorCode.ValueType  # 111
 ERROR_CODE_UNSUPPORTED_ASSIGNOR: ErrorCode.ValueType  # 112
 ERROR_CODE_STALE_MEMBER_EPOCH: ErrorCode.ValueType  # 113
 ERROR_CODE_TRANSACTION_ABORTABLE: ErrorCode.ValueType  # 120
+ERROR_CODE_INVALID_RECORD_STATE: ErrorCode.ValueType  # 121
+ERROR_CODE_SHARE_SESSION_NOT_FOUND: ErrorCode.ValueType  # 122
+ERROR_CODE_INVALID_SHARE_SESSION_EPOCH: ErrorCode.ValueType  # 123
+ERROR_CODE_FENCED_STATE_EPOCH: ErrorCode.ValueType  # 124
 ERROR_CODE_INVALID_VOTER_KEY: ErrorCode.ValueType  # 125
 ERROR_CODE_DUPLICATE_VOTER: ErrorCode.ValueType  # 126
 ERROR_CODE_VOTER_NOT_FOUND: ErrorCode.ValueType  # 127
 ERROR_CODE_INVALID_REGULAR_EXPRESSION: ErrorCode.ValueType  # 128
+ERROR_CODE_SHARE_SESSION_LIMIT_REACHED: ErrorCode.ValueType  # 133
+ERROR_CODE_KEY_CONFLICT: ErrorCode.ValueType  # 1000
+ERROR_CODE_CURSOR_TOO_OLD: ErrorCode.ValueType  # 1001
 Global___ErrorCode: _TypeAlias = ErrorCode  # noqa: Y015
 
 @_typing.final

@@ -3,6 +3,11 @@ write (redpanda #5355, KAFKA-14034).
 """
 
 import asyncio
+import importlib
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
 
 import grpc
 import grpc.aio
@@ -18,7 +23,7 @@ from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.listeners.grpc.errors import abort, of_code, status_code, to_proto
 from ottla.cluster.membership.admission import VoterError
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import common_pb2 as pb
 
 CODE = grpc.StatusCode
@@ -78,7 +83,7 @@ KINDS = {
 }
 
 
-def test_every_error_that_clients_may_see_is_in_the_table() -> None:
+def test_the_table_has_every_error_of_the_log_and_its_replication() -> None:
     assert KINDS.keys() == TABLE.keys()
 
 
@@ -98,10 +103,22 @@ def test_an_error_carries_the_leader() -> None:
     assert told.leader == hint
 
 
-@pytest.mark.parametrize("name", TABLE)
-def test_every_error_code_has_a_name_for_clients(name: str) -> None:
-    code = KINDS[name].code
-    assert pb.ErrorCode.Name(pb.ErrorCode.ValueType(code.value)).endswith(code.name)
+def subclasses(kind: type[OttlaError]) -> Iterator[type[OttlaError]]:
+    for child in kind.__subclasses__():
+        yield child
+        yield from subclasses(child)
+
+
+def test_the_code_of_every_error_class_has_a_name_for_clients() -> None:
+    package = Path(ottla.__path__[0])
+    for folder, _, _ in os.walk(package, followlinks=True):
+        for file in Path(folder).glob("*.py"):
+            # Some other modules cannot be imported without Django's settings or Docker.
+            if re.search(r"^class \w+\([^)]*Error", file.read_text(), re.MULTILINE):
+                importlib.import_module(".".join(file.relative_to(package.parent).with_suffix("").parts))
+    # `to_proto` sends UNKNOWN_SERVER_ERROR as 0.
+    codes = {kind.code for kind in subclasses(OttlaError)} - {ErrorCode.UNKNOWN_SERVER_ERROR}
+    assert {(f"ERROR_CODE_{code.name}", code.value) for code in codes} - set(pb.ErrorCode.items()) == set()
 
 
 @pytest.mark.parametrize(
