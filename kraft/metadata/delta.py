@@ -25,7 +25,7 @@ V = TypeVar("V")
 class TopicDelta:
     """The partitions of one topic that a batch has created or changed."""
 
-    __slots__ = ("base", "changed", "closure", "name", "topic_id")
+    __slots__ = ("base", "changed", "closure", "name", "original_partitions", "topic_id")
 
     def __init__(self, name: str, topic_id: UUID, base: TopicImage | None) -> None:
         self.name = name
@@ -33,6 +33,7 @@ class TopicDelta:
         self.base = base
         self.changed: dict[int, PartitionRegistration] = {}
         self.closure = None if base is None else base.closure
+        self.original_partitions = 0 if base is None else base.original_partitions
 
     def partition(self, number: int) -> PartitionRegistration | None:
         """Return a partition as of the records so far."""
@@ -44,7 +45,7 @@ class TopicDelta:
     def freeze(self) -> TopicImage:
         """Return the topic as of the records so far."""
         old = {} if self.base is None else self.base.partitions
-        return TopicImage(self.name, self.topic_id, {**old, **self.changed}, self.closure)
+        return TopicImage(self.name, self.topic_id, {**old, **self.changed}, self.closure, self.original_partitions)
 
 
 class MetadataDelta:
@@ -253,6 +254,11 @@ class MetadataDelta:
         self.created_topics[record.topic_id] = None
         self._names[record.name] = record.topic_id
 
+    def _topic_growth(self, record: r.TopicGrowth) -> None:
+        topic = self._topic_delta(record.topic_id)
+        assert not topic.original_partitions, record
+        topic.original_partitions = record.original_partitions
+
     def _remove_topic(self, record: r.RemoveTopic) -> None:
         topic_id = record.topic_id
         name = self.topic_name(topic_id)
@@ -365,6 +371,7 @@ class MetadataDelta:
         r.UnregisterBroker: _unregister_broker,
         r.BrokerChange: _broker_change,
         r.Topic: _topic,
+        r.TopicGrowth: _topic_growth,
         r.RemoveTopic: _remove_topic,
         r.RetryLogClosure: _retry_log_closure,
         r.PartitionRecord: _partition,

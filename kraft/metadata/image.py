@@ -39,6 +39,7 @@ from ottla.kraft.metadata.records import (
     RetryLogClosure,
     TermStart,
     Topic,
+    TopicGrowth,
     UncleanElections,
     UserScramCredential,
 )
@@ -130,6 +131,8 @@ class TopicImage(Struct, frozen=True):
     topic_id: UUID
     partitions: Mapping[int, PartitionRegistration]
     closure: RetryLogClosure | None = None
+    original_partitions: int = 0
+    """The number of partitions before the topic gained some; 0 if it is not known to have gained any."""
 
     @property
     def closure_version(self) -> int:
@@ -312,6 +315,8 @@ def _broker_records(image: MetadataImage) -> Iterator[Record]:
 def _topic_records(image: MetadataImage) -> Iterator[Record]:
     for topic in image.topics_by_id.values():
         yield Topic(name=topic.name, topic_id=topic.topic_id)
+        if topic.original_partitions:
+            yield TopicGrowth(topic_id=topic.topic_id, original_partitions=topic.original_partitions)
         for number, partition in topic.partitions.items():
             yield PartitionRecord(
                 topic_id=topic.topic_id,

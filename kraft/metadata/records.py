@@ -26,6 +26,8 @@ SMALL_OFFSETS_SEGMENTS_LEVEL = 7
 """No node creates `__consumer_offsets` with segments of 100 MiB by default, so an existing topic is changed."""
 RECORDS_CLASS_LEVEL = 7
 """All nodes accept and relay requests of the traffic class RECORDS."""
+TOPIC_GROWTH_LEVEL = 7
+"""All nodes can read `TopicGrowth`."""
 LATEST_METADATA_LEVEL = 7
 
 NO_LEADER = -1
@@ -153,6 +155,13 @@ class Topic(_Record, frozen=True, tag="topic"):
 
     name: str
     topic_id: UUID
+
+
+class TopicGrowth(_Record, frozen=True, tag="topic_growth"):
+    """A topic has gained partitions for the first time since TOPIC_GROWTH_LEVEL, so its keys may have moved."""
+
+    topic_id: UUID
+    original_partitions: int
 
 
 class RemoveTopic(_Record, frozen=True, tag="remove_topic"):
@@ -349,6 +358,7 @@ Record = (
     | UnregisterBroker
     | BrokerChange
     | Topic
+    | TopicGrowth
     | RemoveTopic
     | RetryLogClosure
     | PartitionRecord
