@@ -152,6 +152,8 @@ class OttlaError(Exception):
     """Whether the same request may succeed later."""
     retry_after_ms: int = 20
     """How long to wait before the next attempt, if the error is `retriable`."""
+    metadata: tuple[tuple[str, str], ...] = ()
+    """Facts for programs, by name. A node sends them in `google.rpc.ErrorInfo`."""
 
     def __str__(self) -> str:
         """Return the message, shortened if it is long."""

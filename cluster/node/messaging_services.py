@@ -24,7 +24,6 @@ from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.reading.read_service import ReadService
 from ottla.cluster.node.broker_parts import BrokerParts
 from ottla.cluster.node.transaction_services import TransactionServices
-from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.common.node_log import get_logger
 
@@ -44,10 +43,8 @@ class MessagingServices:
         self.leaders = PartitionLeaderClient(
             admin, partitions, broker.fetch, broker.offsets, broker.delete_records, rpc
         )
-        conditional_leader = ConditionalLeader(broker.produce, leader, self.leaders, authorizer, broker.quotas)
-        self.conditional = ConditionalPublishService(
-            conditional_leader, self.publish.rounds, rpc, PartitionLeaderLocator(admin)
-        )
+        conditional_leader = ConditionalLeader(broker.produce, leader, self.leaders, authorizer, broker.quotas, admin)
+        self.conditional = ConditionalPublishService(conditional_leader, self.publish.rounds, rpc, admin)
         dependencies = ConsumerDependencies(
             incarnation=broker.incarnation,
             lease=broker.lease,

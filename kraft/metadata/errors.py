@@ -18,21 +18,22 @@ class Refusal(Struct, frozen=True):
     code: int
     message: str
     retriable: bool = False
+    metadata: tuple[tuple[str, str], ...] = ()
 
     @classmethod
     def of(cls, error: OttlaError) -> "Refusal":
         """Convert an exception."""
-        return cls(int(error.code), str(error), error.retriable)
+        return cls(int(error.code), str(error), error.retriable, error.metadata)
 
     def to_error(self) -> OttlaError:
         """Convert to an exception; an unknown code becomes a MetadataError with that code."""
         kind = _BY_CODE.get(self.code)
-        if kind is not None:
-            return kind(self.message)
-        error = MetadataError(self.message)
-        if self.code in ErrorCode._value2member_map_:
-            error.code = ErrorCode(self.code)
-        error.retriable = self.retriable
+        error = (kind or MetadataError)(self.message)
+        error.metadata = self.metadata
+        if kind is None:
+            if self.code in ErrorCode._value2member_map_:
+                error.code = ErrorCode(self.code)
+            error.retriable = self.retriable
         return error
 
 

@@ -13,7 +13,8 @@ from ottla.common.wording import counted
 
 KEYS_MOVE = (
     "Adding partitions maps many keys to a different partition. Existing records are not moved, so consumers may get "
-    "a key's records out of order, and compaction keeps stale values."
+    "a key's records out of order, and compaction keeps stale values. PublishConditional then needs an explicit "
+    "partition."
 )
 
 app = typer.Typer(no_args_is_help=True, help="Create, show, change and delete topics.")

@@ -225,7 +225,9 @@ class PublishConditionalRequest(_message.Message):
     """
     @_builtins.property
     def publish(self) -> Global___PublishRequest:
-        """It needs a request id, and cannot have a delay. All records need keys, and must go to the same partition."""
+        """It needs a request id, and cannot have a delay. All records need keys, and must go to the same partition.
+        If the topic has gained partitions, it needs `partition`, unless it repeats a request that is stored.
+        """
 
     def __init__(
         self,

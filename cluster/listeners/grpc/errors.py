@@ -126,7 +126,7 @@ _MESSAGES = {
 
 def status_of(error: OttlaError) -> Status:
     """Return the gRPC status of a refused call with google.rpc details. The HTTP listener uses it, too."""
-    details = [_pack(ErrorInfo(reason=error.code.name, domain=DOMAIN))]
+    details = [_pack(ErrorInfo(reason=error.code.name, domain=DOMAIN, metadata=dict(error.metadata)))]
     if error.retriable:
         details.append(_pack(RetryInfo(retry_delay=_duration(error.retry_after_ms))))
     return Status(code=status_code(error).value[0], message=str(error), details=details)

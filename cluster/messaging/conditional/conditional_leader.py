@@ -20,7 +20,9 @@ These must never happen:
 """
 
 import asyncio
+from base64 import b64encode
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from time import perf_counter_ns
 from typing import TypeVar
@@ -28,6 +30,7 @@ from typing import TypeVar
 import msgspec
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.messaging.conditional.grown_topics import require_original_partitions
 from ottla.cluster.messaging.conditional.key_scan import (
     Conflict,
     CursorTooOldError,
@@ -48,6 +51,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.produce import Produced, ProduceService, PublishedBatches
 from ottla.cluster.services.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
 from ottla.common.cpu_threads import run_in_cpu_thread
@@ -61,6 +65,8 @@ from ottla.storage.errors import OffsetOutOfRangeError
 
 READ_BYTES = 64 << 10
 KEY_SHOWN_BYTES = 100
+KEY_SENT_BYTES = 256
+"""The status is a trailer, and gRPC's clients accept only 8 KiB of those."""
 
 T = TypeVar("T")
 
@@ -77,6 +83,8 @@ class ConditionalBatch(msgspec.Struct, frozen=True, array_like=True):
     batch: bytes
     position: int
     continuation: Continuation
+    known_partitions: int = 0
+    """The topic's number of partitions in the sender's metadata; 0 if the client has chosen the partition."""
 
 
 class ConditionalBatches(msgspec.Struct, frozen=True, array_like=True):
@@ -117,12 +125,14 @@ class ConditionalLeader:
         leaders: PartitionLeaderClient,
         authorizer: Authorizer,
         quotas: ClientQuotas,
+        metadata_view: MetadataView,
     ) -> None:
         self._produce = produce
         self._publish = publish
         self._leaders = leaders
         self._authorizer = authorizer
         self._quotas = quotas
+        self._metadata_view = metadata_view
 
     async def handle_rpc(self, sent: ConditionalBatches) -> CommittedBatches:
         """Decide the requests in turn, and then wait for the replicas once, so that they share a sync."""
@@ -178,6 +188,7 @@ class ConditionalLeader:
             if scan.match is not None:
                 return _conflict(partition, request.position, scan.match, has_gaps=scan.has_gaps)
             if scan.next_offset >= partition.log.log_end_offset:
+                require_original_partitions(self._metadata_view.image, sent.topic, request.known_partitions)
                 return _Decision(append())
             if scan.next_offset == request.position and (wait_s := self._quotas.consumer_wait_s(caller)):
                 raise ThrottlingQuotaExceededError(caller, CONSUMER_BYTE_RATE, wait_s)
@@ -237,7 +248,17 @@ def _conflict(partition: Partition, position: int, conflict: Conflict, *, has_ga
     if has_gaps or position < partition.log.compacted_offset:
         raise CursorTooOldError(f"{written}, and compaction has passed the cursor's offset {position}")
     error = KeyConflictError(f"{written}, which the cursor has not passed: catch up, and decide again with a new id")
+    error.metadata = _metadata_of(conflict)
     return _Decision(_commit_of(partition, conflict.offset, conflict.offset + 1), error)
+
+
+def _metadata_of(conflict: Conflict) -> tuple[tuple[str, str], ...]:
+    key = conflict.key[:KEY_SENT_BYTES]
+    metadata = {"offset": str(conflict.offset), "key": b64encode(key).decode(), "key_size": str(len(conflict.key))}
+    if key == conflict.key:
+        with suppress(UnicodeDecodeError):
+            metadata["key_text"] = key.decode()
+    return tuple(metadata.items())
 
 
 def _commit_of(partition: Partition, base_offset: int, end_offset: int) -> Produced:

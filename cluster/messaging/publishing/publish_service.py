@@ -64,8 +64,8 @@ class PublishService:
         self._metadata_view = metadata_view
         self._authorizer = authorizer
 
-    async def partitions(self, caller: Caller, topic: str) -> int:
-        """Return the number of partitions of a topic that a client may publish to.
+    async def partitions(self, caller: Caller, topic: str, *, original: bool = False) -> int:
+        """Return the number of partitions of a topic that a client may publish to; with `original`, before it grew.
 
         Raises InternalTopicError, AuthorizationError, UnknownTopicError, NotCaughtUpError.
         """
@@ -74,7 +74,7 @@ class PublishService:
         is_current = await self._metadata_view.refresh_topics((topic,))
         topic_image = self._metadata_view.image.topics_by_name.get(topic)
         if topic_image is not None:
-            return len(topic_image.partitions)
+            return (original and topic_image.original_partitions) or len(topic_image.partitions)
         if is_current:
             raise UnknownTopicError(f"there is no topic {topic!r}: `ottla topics create {topic}` creates it")
         raise NotCaughtUpError(

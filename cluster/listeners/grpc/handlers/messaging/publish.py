@@ -112,14 +112,18 @@ class GrpcPublish:
             return min(max_wait_s, max_wait_of(LOST_CLUSTER_S))
         return max_wait_s
 
-    async def encode_batches(self, caller: Caller, request: pb.PublishRequest) -> list[PartitionPublish]:
+    async def encode_batches(
+        self, caller: Caller, request: pb.PublishRequest, *, original: bool = False
+    ) -> list[PartitionPublish]:
         """Encode a request's records, one batch per partition. Raises AuthorizationError, UnknownTopicError,
         InvalidRequestError and BatchTooLargeError; for delayed records also the errors of `DelayService.check`.
+
+        With `original`, the records go where they went before the topic gained partitions.
         """
         check_publish(request)
         now_ms = self._now_wall_ms()
         due = due_of(request, self._delays.clock.wall_ms())
-        partitions = await self._handler.partitions(caller, request.topic)
+        partitions = await self._handler.partitions(caller, request.topic, original=original)
         if not is_large(request, len(request.records)):
             publishes = _packed(caller, request, partitions, now_ms, due)
         else:

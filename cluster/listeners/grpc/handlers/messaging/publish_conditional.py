@@ -30,14 +30,18 @@ class GrpcPublishConditional:
         _check(request)
         cursor = parse_cursor(request.cursor)
         cursor.coverage.check_condition(packing.key_of(record) or b"" for record in request.publish.records)
-        first, *others = await self._publish.encode_batches(caller, request.publish)
+        by_key = not request.publish.HasField("partition")
+        first, *others = await self._publish.encode_batches(caller, request.publish, original=by_key)
         if others:
+            self._service.refuse_grown(first.topic)
             raise InvalidRequestError(
                 f"the keys belong to {len(others) + 1} partitions of {first.topic}, but a condition covers only one: "
                 "send a request for each key, or let all writers of these keys set the same `partition`"
             )
         max_wait_s = self._publish.limit_wait(max_wait_of(time_left_s))
-        result = await self._service.submit(caller, first.topic, first.partition, first.batch, cursor, max_wait_s)
+        result = await self._service.submit(
+            caller, first.topic, first.partition, first.batch, cursor, max_wait_s, by_key=by_key
+        )
         if isinstance(result, OttlaError):
             raise result
         return pb.PublishConditionalResponse(
