@@ -62,7 +62,7 @@ async def main(records: int, rounds: int) -> None:
             await made.up()
             await fill(made, records)
             for number in range(rounds):
-                for name in ("UNSPECIFIED", "PIPELINED"):
+                for name in ("BY_KEY", "PIPELINED"):
                     order = pb.DeliveryOrder.Value(f"DELIVERY_ORDER_{name}")
                     summary = await consume(made, f"{name}-{number}", records, order)
                     print(f"{name.lower()}: {summary}")

@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AdminServiceStub(object):
-    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
-    they are committed and applied on this node.
+    """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
+    metadata to the active controller responds when the change is committed and applied on this node.
     """
 
     def __init__(self, channel):
@@ -259,91 +259,104 @@ class AdminServiceStub(object):
 
 
 class AdminServiceServicer(object):
-    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
-    they are committed and applied on this node.
+    """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
+    metadata to the active controller responds when the change is committed and applied on this node.
     """
 
     def DescribeCluster(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and answers from its copy of the metadata.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetMetadata(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and answers from its copy of the metadata.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateTopics(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteTopics(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreatePartitions(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteRecords(self, request, context):
-        """Any node accepts it, and forwards each partition to its leader. Repeat the partitions with a retriable error.
+        """Any node takes it, and forwards each partition to its leader. Repeat the partitions with a retriable error.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeConfigs(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and answers from its copy of the metadata. Only a broker itself knows its startup settings.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AlterConfigs(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListConfigResources(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and answers from its copy of the metadata.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeClientQuotas(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and answers from its copy of the metadata.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AlterClientQuotas(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ElectLeaders(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AlterPartitionReassignments(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListPartitionReassignments(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and answers from its copy of the metadata.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -356,20 +369,22 @@ class AdminServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ReadStrayLog(self, request, context):
-        """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again.
+        """Call the node that has the stray log. To restore one, read it and publish its records again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteStrayLog(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Call the node that has the stray log.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Scrub(self, request, context):
-        """Starts or describes a scrub of the responding node: it reads all its logs, and repairs the damage that it finds.
+        """Starts or describes a scrub of the responding node: call each node. A scrub reads all the node's logs, and repairs
+        the damage that it finds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -383,43 +398,50 @@ class AdminServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def UnregisterBroker(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeQuorum(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and asks the quorum's leader. If the leader does not answer, the node returns its own view.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddVoter(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the quorum's leader.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveVoter(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the quorum's leader.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the quorum's leader.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def UpdateMetadataLevel(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckSafeToStop(self, request, context):
-        """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes.
+        """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes. Any
+        node takes it, and forwards it to the active controller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -433,20 +455,23 @@ class AdminServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DescribeTransaction(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the transaction's coordinator.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AbortTransaction(self, request, context):
-        """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated.
+        """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated. Any node
+        takes it, and forwards it to the transaction's coordinator.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def FindHangingTransactions(self, request, context):
-        """Finds open transactions that no coordinator knows, in the partitions that the responding node leads.
+        """Finds open transactions that no coordinator knows, in the partitions that the responding node leads: call each
+        node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -467,79 +492,92 @@ class AdminServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DescribeBackup(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and asks the other live nodes for their problems and downloads.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListRestorePoints(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and reads the object store itself.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateRestorePoint(self, request, context):
-        """Tries until shortly before the call's deadline.
+        """Any node takes it, and forwards it to the active controller. It tries until shortly before the call's deadline.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def VerifyRestorePoint(self, request, context):
-        """Reads records back for about a second. Repeat the call, at any node, while the response has a position.
+        """Any node takes it, and reads the object store itself. It reads records back for about a second. Repeat the call, at
+        any node, while the response has a position.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Restore(self, request, context):
-        """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again.
+        """Any node takes it, and forwards it to the active controller. It responds when the topics exist; DescribeBackup
+        shows the rest. To continue the restore of a cluster, call it again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AcceptRemoteLoss(self, request, context):
-        """Gives up records that are lost in the object store, exactly as DescribeBackup lists them.
+        """Gives up records that are lost in the object store, exactly as DescribeBackup lists them. Any node takes it, and
+        forwards it to the active controller.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeAcls(self, request, context):
-        """These four fail with SECURITY_DISABLED on a node without an authorizer.
+        """Any node takes it, and answers from its copy of the metadata. It fails with SECURITY_DISABLED on a node without an
+        authorizer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateAcls(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller. It fails with SECURITY_DISABLED on a node without an
+        authorizer.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteAcls(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller. It fails with SECURITY_DISABLED on a node without an
+        authorizer.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExplainAccess(self, request, context):
-        """Tells whether the responding node allows an operation to a principal, and which ACL or setting decides.
+        """Tells whether the responding node allows an operation to a principal, and which ACL or setting decides. Any node
+        takes it. It fails with SECURITY_DISABLED on a node without an authorizer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DescribeUserScramCredentials(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and answers from its copy of the metadata.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AlterUserScramCredentials(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Any node takes it, and forwards it to the active controller.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -776,8 +814,8 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AdminService(object):
-    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
-    they are committed and applied on this node.
+    """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
+    metadata to the active controller responds when the change is committed and applied on this node.
     """
 
     @staticmethod

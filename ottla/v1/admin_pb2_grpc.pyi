@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AdminServiceStub:
-    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
-    they are committed and applied on this node.
+    """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
+    metadata to the active controller responds when the change is committed and applied on this node.
     """
 
     @_typing.overload
@@ -36,139 +36,237 @@ class AdminServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> AdminServiceAsyncStub: ...
     DescribeCluster: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeClusterRequest, _admin_pb2.DescribeClusterResponse]
+    """Any node takes it, and answers from its copy of the metadata."""
     GetMetadata: _grpc.UnaryUnaryMultiCallable[_admin_pb2.GetMetadataRequest, _admin_pb2.GetMetadataResponse]
+    """Any node takes it, and answers from its copy of the metadata."""
     CreateTopics: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateTopicsRequest, _admin_pb2.CreateTopicsResponse]
+    """Any node takes it, and forwards it to the active controller."""
     DeleteTopics: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteTopicsRequest, _admin_pb2.DeleteTopicsResponse]
+    """Any node takes it, and forwards it to the active controller."""
     CreatePartitions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreatePartitionsRequest, _admin_pb2.CreatePartitionsResponse]
+    """Any node takes it, and forwards it to the active controller."""
     DeleteRecords: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteRecordsRequest, _admin_pb2.DeleteRecordsResponse]
-    """Any node accepts it, and forwards each partition to its leader. Repeat the partitions with a retriable error."""
+    """Any node takes it, and forwards each partition to its leader. Repeat the partitions with a retriable error."""
     DescribeConfigs: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeConfigsRequest, _admin_pb2.DescribeConfigsResponse]
+    """Any node takes it, and answers from its copy of the metadata. Only a broker itself knows its startup settings."""
     AlterConfigs: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterConfigsRequest, _admin_pb2.AlterConfigsResponse]
+    """Any node takes it, and forwards it to the active controller."""
     ListConfigResources: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListConfigResourcesRequest, _admin_pb2.ListConfigResourcesResponse]
+    """Any node takes it, and answers from its copy of the metadata."""
     DescribeClientQuotas: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeClientQuotasRequest, _admin_pb2.DescribeClientQuotasResponse]
+    """Any node takes it, and answers from its copy of the metadata."""
     AlterClientQuotas: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterClientQuotasRequest, _admin_pb2.AlterClientQuotasResponse]
+    """Any node takes it, and forwards it to the active controller."""
     ElectLeaders: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ElectLeadersRequest, _admin_pb2.ElectLeadersResponse]
+    """Any node takes it, and forwards it to the active controller."""
     AlterPartitionReassignments: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterPartitionReassignmentsRequest, _admin_pb2.AlterPartitionReassignmentsResponse]
+    """Any node takes it, and forwards it to the active controller."""
     ListPartitionReassignments: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListPartitionReassignmentsRequest, _admin_pb2.ListPartitionReassignmentsResponse]
+    """Any node takes it, and answers from its copy of the metadata."""
     DescribeLogDirs: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeLogDirsRequest, _admin_pb2.DescribeLogDirsResponse]
     """Describes the data directory of the responding node: call each node."""
     ReadStrayLog: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ReadStrayLogRequest, _admin_pb2.ReadStrayLogResponse]
-    """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again."""
+    """Call the node that has the stray log. To restore one, read it and publish its records again."""
     DeleteStrayLog: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteStrayLogRequest, _admin_pb2.DeleteStrayLogResponse]
+    """Call the node that has the stray log."""
     Scrub: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ScrubRequest, _admin_pb2.ScrubResponse]
-    """Starts or describes a scrub of the responding node: it reads all its logs, and repairs the damage that it finds."""
+    """Starts or describes a scrub of the responding node: call each node. A scrub reads all the node's logs, and repairs
+    the damage that it finds.
+    """
     AcceptLoss: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AcceptLossRequest, _admin_pb2.AcceptLossResponse]
     """Gives up damaged records of which no replica has an intact copy. Call the partition's leader."""
     UnregisterBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]
+    """Any node takes it, and forwards it to the active controller."""
     DescribeQuorum: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeQuorumRequest, _admin_pb2.DescribeQuorumResponse]
+    """Any node takes it, and asks the quorum's leader. If the leader does not answer, the node returns its own view."""
     AddVoter: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AddVoterRequest, _admin_pb2.AddVoterResponse]
+    """Any node takes it, and forwards it to the quorum's leader."""
     RemoveVoter: _grpc.UnaryUnaryMultiCallable[_admin_pb2.RemoveVoterRequest, _admin_pb2.RemoveVoterResponse]
+    """Any node takes it, and forwards it to the quorum's leader."""
     TransferLeadership: _grpc.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]
+    """Any node takes it, and forwards it to the quorum's leader."""
     UpdateMetadataLevel: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UpdateMetadataLevelRequest, _admin_pb2.UpdateMetadataLevelResponse]
+    """Any node takes it, and forwards it to the active controller."""
     CheckSafeToStop: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CheckSafeToStopRequest, _admin_pb2.CheckSafeToStopResponse]
-    """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
+    """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes. Any
+    node takes it, and forwards it to the active controller.
+    """
     ListTransactions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListTransactionsRequest, _admin_pb2.ListTransactionsResponse]
     """Lists the transactional ids that the responding node coordinates: call each node."""
     DescribeTransaction: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeTransactionRequest, _admin_pb2.DescribeTransactionResponse]
+    """Any node takes it, and forwards it to the transaction's coordinator."""
     AbortTransaction: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AbortTransactionRequest, _admin_pb2.AbortTransactionResponse]
-    """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated."""
+    """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated. Any node
+    takes it, and forwards it to the transaction's coordinator.
+    """
     FindHangingTransactions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.FindHangingTransactionsRequest, _admin_pb2.FindHangingTransactionsResponse]
-    """Finds open transactions that no coordinator knows, in the partitions that the responding node leads."""
+    """Finds open transactions that no coordinator knows, in the partitions that the responding node leads: call each
+    node.
+    """
     AbortHangingTransaction: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AbortHangingTransactionRequest, _admin_pb2.AbortHangingTransactionResponse]
     """Call the partition's leader. It fails with INVALID_TXN_STATE unless the transaction hangs."""
     DescribeGroupPositions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupPositionsRequest, _admin_pb2.DescribeGroupPositionsResponse]
     """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows."""
     DescribeBackup: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeBackupRequest, _admin_pb2.DescribeBackupResponse]
+    """Any node takes it, and asks the other live nodes for their problems and downloads."""
     ListRestorePoints: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListRestorePointsRequest, _admin_pb2.ListRestorePointsResponse]
+    """Any node takes it, and reads the object store itself."""
     CreateRestorePoint: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateRestorePointRequest, _admin_pb2.CreateRestorePointResponse]
-    """Tries until shortly before the call's deadline."""
+    """Any node takes it, and forwards it to the active controller. It tries until shortly before the call's deadline."""
     VerifyRestorePoint: _grpc.UnaryUnaryMultiCallable[_admin_pb2.VerifyRestorePointRequest, _admin_pb2.VerifyRestorePointResponse]
-    """Reads records back for about a second. Repeat the call, at any node, while the response has a position."""
+    """Any node takes it, and reads the object store itself. It reads records back for about a second. Repeat the call, at
+    any node, while the response has a position.
+    """
     Restore: _grpc.UnaryUnaryMultiCallable[_admin_pb2.RestoreRequest, _admin_pb2.RestoreResponse]
-    """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
+    """Any node takes it, and forwards it to the active controller. It responds when the topics exist; DescribeBackup
+    shows the rest. To continue the restore of a cluster, call it again.
+    """
     AcceptRemoteLoss: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AcceptRemoteLossRequest, _admin_pb2.AcceptRemoteLossResponse]
-    """Gives up records that are lost in the object store, exactly as DescribeBackup lists them."""
+    """Gives up records that are lost in the object store, exactly as DescribeBackup lists them. Any node takes it, and
+    forwards it to the active controller.
+    """
     DescribeAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]
-    """These four fail with SECURITY_DISABLED on a node without an authorizer."""
+    """Any node takes it, and answers from its copy of the metadata. It fails with SECURITY_DISABLED on a node without an
+    authorizer.
+    """
     CreateAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]
+    """Any node takes it, and forwards it to the active controller. It fails with SECURITY_DISABLED on a node without an
+    authorizer.
+    """
     DeleteAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteAclsRequest, _admin_pb2.DeleteAclsResponse]
+    """Any node takes it, and forwards it to the active controller. It fails with SECURITY_DISABLED on a node without an
+    authorizer.
+    """
     ExplainAccess: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ExplainAccessRequest, _admin_pb2.ExplainAccessResponse]
-    """Tells whether the responding node allows an operation to a principal, and which ACL or setting decides."""
+    """Tells whether the responding node allows an operation to a principal, and which ACL or setting decides. Any node
+    takes it. It fails with SECURITY_DISABLED on a node without an authorizer.
+    """
     DescribeUserScramCredentials: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeUserScramCredentialsRequest, _admin_pb2.DescribeUserScramCredentialsResponse]
+    """Any node takes it, and answers from its copy of the metadata."""
     AlterUserScramCredentials: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterUserScramCredentialsRequest, _admin_pb2.AlterUserScramCredentialsResponse]
+    """Any node takes it, and forwards it to the active controller."""
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
-    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
-    they are committed and applied on this node.
+    """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
+    metadata to the active controller responds when the change is committed and applied on this node.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     DescribeCluster: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeClusterRequest, _admin_pb2.DescribeClusterResponse]  # type: ignore[assignment]
+    """Any node takes it, and answers from its copy of the metadata."""
     GetMetadata: _aio.UnaryUnaryMultiCallable[_admin_pb2.GetMetadataRequest, _admin_pb2.GetMetadataResponse]  # type: ignore[assignment]
+    """Any node takes it, and answers from its copy of the metadata."""
     CreateTopics: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateTopicsRequest, _admin_pb2.CreateTopicsResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     DeleteTopics: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteTopicsRequest, _admin_pb2.DeleteTopicsResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     CreatePartitions: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreatePartitionsRequest, _admin_pb2.CreatePartitionsResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     DeleteRecords: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteRecordsRequest, _admin_pb2.DeleteRecordsResponse]  # type: ignore[assignment]
-    """Any node accepts it, and forwards each partition to its leader. Repeat the partitions with a retriable error."""
+    """Any node takes it, and forwards each partition to its leader. Repeat the partitions with a retriable error."""
     DescribeConfigs: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeConfigsRequest, _admin_pb2.DescribeConfigsResponse]  # type: ignore[assignment]
+    """Any node takes it, and answers from its copy of the metadata. Only a broker itself knows its startup settings."""
     AlterConfigs: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterConfigsRequest, _admin_pb2.AlterConfigsResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     ListConfigResources: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListConfigResourcesRequest, _admin_pb2.ListConfigResourcesResponse]  # type: ignore[assignment]
+    """Any node takes it, and answers from its copy of the metadata."""
     DescribeClientQuotas: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeClientQuotasRequest, _admin_pb2.DescribeClientQuotasResponse]  # type: ignore[assignment]
+    """Any node takes it, and answers from its copy of the metadata."""
     AlterClientQuotas: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterClientQuotasRequest, _admin_pb2.AlterClientQuotasResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     ElectLeaders: _aio.UnaryUnaryMultiCallable[_admin_pb2.ElectLeadersRequest, _admin_pb2.ElectLeadersResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     AlterPartitionReassignments: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterPartitionReassignmentsRequest, _admin_pb2.AlterPartitionReassignmentsResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     ListPartitionReassignments: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListPartitionReassignmentsRequest, _admin_pb2.ListPartitionReassignmentsResponse]  # type: ignore[assignment]
+    """Any node takes it, and answers from its copy of the metadata."""
     DescribeLogDirs: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeLogDirsRequest, _admin_pb2.DescribeLogDirsResponse]  # type: ignore[assignment]
     """Describes the data directory of the responding node: call each node."""
     ReadStrayLog: _aio.UnaryUnaryMultiCallable[_admin_pb2.ReadStrayLogRequest, _admin_pb2.ReadStrayLogResponse]  # type: ignore[assignment]
-    """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again."""
+    """Call the node that has the stray log. To restore one, read it and publish its records again."""
     DeleteStrayLog: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteStrayLogRequest, _admin_pb2.DeleteStrayLogResponse]  # type: ignore[assignment]
+    """Call the node that has the stray log."""
     Scrub: _aio.UnaryUnaryMultiCallable[_admin_pb2.ScrubRequest, _admin_pb2.ScrubResponse]  # type: ignore[assignment]
-    """Starts or describes a scrub of the responding node: it reads all its logs, and repairs the damage that it finds."""
+    """Starts or describes a scrub of the responding node: call each node. A scrub reads all the node's logs, and repairs
+    the damage that it finds.
+    """
     AcceptLoss: _aio.UnaryUnaryMultiCallable[_admin_pb2.AcceptLossRequest, _admin_pb2.AcceptLossResponse]  # type: ignore[assignment]
     """Gives up damaged records of which no replica has an intact copy. Call the partition's leader."""
     UnregisterBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     DescribeQuorum: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeQuorumRequest, _admin_pb2.DescribeQuorumResponse]  # type: ignore[assignment]
+    """Any node takes it, and asks the quorum's leader. If the leader does not answer, the node returns its own view."""
     AddVoter: _aio.UnaryUnaryMultiCallable[_admin_pb2.AddVoterRequest, _admin_pb2.AddVoterResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the quorum's leader."""
     RemoveVoter: _aio.UnaryUnaryMultiCallable[_admin_pb2.RemoveVoterRequest, _admin_pb2.RemoveVoterResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the quorum's leader."""
     TransferLeadership: _aio.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the quorum's leader."""
     UpdateMetadataLevel: _aio.UnaryUnaryMultiCallable[_admin_pb2.UpdateMetadataLevelRequest, _admin_pb2.UpdateMetadataLevelResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
     CheckSafeToStop: _aio.UnaryUnaryMultiCallable[_admin_pb2.CheckSafeToStopRequest, _admin_pb2.CheckSafeToStopResponse]  # type: ignore[assignment]
-    """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
+    """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes. Any
+    node takes it, and forwards it to the active controller.
+    """
     ListTransactions: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListTransactionsRequest, _admin_pb2.ListTransactionsResponse]  # type: ignore[assignment]
     """Lists the transactional ids that the responding node coordinates: call each node."""
     DescribeTransaction: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeTransactionRequest, _admin_pb2.DescribeTransactionResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the transaction's coordinator."""
     AbortTransaction: _aio.UnaryUnaryMultiCallable[_admin_pb2.AbortTransactionRequest, _admin_pb2.AbortTransactionResponse]  # type: ignore[assignment]
-    """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated."""
+    """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated. Any node
+    takes it, and forwards it to the transaction's coordinator.
+    """
     FindHangingTransactions: _aio.UnaryUnaryMultiCallable[_admin_pb2.FindHangingTransactionsRequest, _admin_pb2.FindHangingTransactionsResponse]  # type: ignore[assignment]
-    """Finds open transactions that no coordinator knows, in the partitions that the responding node leads."""
+    """Finds open transactions that no coordinator knows, in the partitions that the responding node leads: call each
+    node.
+    """
     AbortHangingTransaction: _aio.UnaryUnaryMultiCallable[_admin_pb2.AbortHangingTransactionRequest, _admin_pb2.AbortHangingTransactionResponse]  # type: ignore[assignment]
     """Call the partition's leader. It fails with INVALID_TXN_STATE unless the transaction hangs."""
     DescribeGroupPositions: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupPositionsRequest, _admin_pb2.DescribeGroupPositionsResponse]  # type: ignore[assignment]
     """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows."""
     DescribeBackup: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeBackupRequest, _admin_pb2.DescribeBackupResponse]  # type: ignore[assignment]
+    """Any node takes it, and asks the other live nodes for their problems and downloads."""
     ListRestorePoints: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListRestorePointsRequest, _admin_pb2.ListRestorePointsResponse]  # type: ignore[assignment]
+    """Any node takes it, and reads the object store itself."""
     CreateRestorePoint: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateRestorePointRequest, _admin_pb2.CreateRestorePointResponse]  # type: ignore[assignment]
-    """Tries until shortly before the call's deadline."""
+    """Any node takes it, and forwards it to the active controller. It tries until shortly before the call's deadline."""
     VerifyRestorePoint: _aio.UnaryUnaryMultiCallable[_admin_pb2.VerifyRestorePointRequest, _admin_pb2.VerifyRestorePointResponse]  # type: ignore[assignment]
-    """Reads records back for about a second. Repeat the call, at any node, while the response has a position."""
+    """Any node takes it, and reads the object store itself. It reads records back for about a second. Repeat the call, at
+    any node, while the response has a position.
+    """
     Restore: _aio.UnaryUnaryMultiCallable[_admin_pb2.RestoreRequest, _admin_pb2.RestoreResponse]  # type: ignore[assignment]
-    """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
+    """Any node takes it, and forwards it to the active controller. It responds when the topics exist; DescribeBackup
+    shows the rest. To continue the restore of a cluster, call it again.
+    """
     AcceptRemoteLoss: _aio.UnaryUnaryMultiCallable[_admin_pb2.AcceptRemoteLossRequest, _admin_pb2.AcceptRemoteLossResponse]  # type: ignore[assignment]
-    """Gives up records that are lost in the object store, exactly as DescribeBackup lists them."""
+    """Gives up records that are lost in the object store, exactly as DescribeBackup lists them. Any node takes it, and
+    forwards it to the active controller.
+    """
     DescribeAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]  # type: ignore[assignment]
-    """These four fail with SECURITY_DISABLED on a node without an authorizer."""
+    """Any node takes it, and answers from its copy of the metadata. It fails with SECURITY_DISABLED on a node without an
+    authorizer.
+    """
     CreateAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller. It fails with SECURITY_DISABLED on a node without an
+    authorizer.
+    """
     DeleteAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteAclsRequest, _admin_pb2.DeleteAclsResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller. It fails with SECURITY_DISABLED on a node without an
+    authorizer.
+    """
     ExplainAccess: _aio.UnaryUnaryMultiCallable[_admin_pb2.ExplainAccessRequest, _admin_pb2.ExplainAccessResponse]  # type: ignore[assignment]
-    """Tells whether the responding node allows an operation to a principal, and which ACL or setting decides."""
+    """Tells whether the responding node allows an operation to a principal, and which ACL or setting decides. Any node
+    takes it. It fails with SECURITY_DISABLED on a node without an authorizer.
+    """
     DescribeUserScramCredentials: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeUserScramCredentialsRequest, _admin_pb2.DescribeUserScramCredentialsResponse]  # type: ignore[assignment]
+    """Any node takes it, and answers from its copy of the metadata."""
     AlterUserScramCredentials: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterUserScramCredentialsRequest, _admin_pb2.AlterUserScramCredentialsResponse]  # type: ignore[assignment]
+    """Any node takes it, and forwards it to the active controller."""
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
-    they are committed and applied on this node.
+    """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
+    metadata to the active controller responds when the change is committed and applied on this node.
     """
 
     @_abc_1.abstractmethod
@@ -176,35 +274,40 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _admin_pb2.DescribeClusterRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DescribeClusterResponse, _abc.Awaitable[_admin_pb2.DescribeClusterResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DescribeClusterResponse, _abc.Awaitable[_admin_pb2.DescribeClusterResponse]]:
+        """Any node takes it, and answers from its copy of the metadata."""
 
     @_abc_1.abstractmethod
     def GetMetadata(
         self,
         request: _admin_pb2.GetMetadataRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.GetMetadataResponse, _abc.Awaitable[_admin_pb2.GetMetadataResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.GetMetadataResponse, _abc.Awaitable[_admin_pb2.GetMetadataResponse]]:
+        """Any node takes it, and answers from its copy of the metadata."""
 
     @_abc_1.abstractmethod
     def CreateTopics(
         self,
         request: _admin_pb2.CreateTopicsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.CreateTopicsResponse, _abc.Awaitable[_admin_pb2.CreateTopicsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.CreateTopicsResponse, _abc.Awaitable[_admin_pb2.CreateTopicsResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def DeleteTopics(
         self,
         request: _admin_pb2.DeleteTopicsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DeleteTopicsResponse, _abc.Awaitable[_admin_pb2.DeleteTopicsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DeleteTopicsResponse, _abc.Awaitable[_admin_pb2.DeleteTopicsResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def CreatePartitions(
         self,
         request: _admin_pb2.CreatePartitionsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.CreatePartitionsResponse, _abc.Awaitable[_admin_pb2.CreatePartitionsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.CreatePartitionsResponse, _abc.Awaitable[_admin_pb2.CreatePartitionsResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def DeleteRecords(
@@ -212,63 +315,71 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DeleteRecordsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DeleteRecordsResponse, _abc.Awaitable[_admin_pb2.DeleteRecordsResponse]]:
-        """Any node accepts it, and forwards each partition to its leader. Repeat the partitions with a retriable error."""
+        """Any node takes it, and forwards each partition to its leader. Repeat the partitions with a retriable error."""
 
     @_abc_1.abstractmethod
     def DescribeConfigs(
         self,
         request: _admin_pb2.DescribeConfigsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DescribeConfigsResponse, _abc.Awaitable[_admin_pb2.DescribeConfigsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DescribeConfigsResponse, _abc.Awaitable[_admin_pb2.DescribeConfigsResponse]]:
+        """Any node takes it, and answers from its copy of the metadata. Only a broker itself knows its startup settings."""
 
     @_abc_1.abstractmethod
     def AlterConfigs(
         self,
         request: _admin_pb2.AlterConfigsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.AlterConfigsResponse, _abc.Awaitable[_admin_pb2.AlterConfigsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.AlterConfigsResponse, _abc.Awaitable[_admin_pb2.AlterConfigsResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def ListConfigResources(
         self,
         request: _admin_pb2.ListConfigResourcesRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.ListConfigResourcesResponse, _abc.Awaitable[_admin_pb2.ListConfigResourcesResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.ListConfigResourcesResponse, _abc.Awaitable[_admin_pb2.ListConfigResourcesResponse]]:
+        """Any node takes it, and answers from its copy of the metadata."""
 
     @_abc_1.abstractmethod
     def DescribeClientQuotas(
         self,
         request: _admin_pb2.DescribeClientQuotasRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DescribeClientQuotasResponse, _abc.Awaitable[_admin_pb2.DescribeClientQuotasResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DescribeClientQuotasResponse, _abc.Awaitable[_admin_pb2.DescribeClientQuotasResponse]]:
+        """Any node takes it, and answers from its copy of the metadata."""
 
     @_abc_1.abstractmethod
     def AlterClientQuotas(
         self,
         request: _admin_pb2.AlterClientQuotasRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.AlterClientQuotasResponse, _abc.Awaitable[_admin_pb2.AlterClientQuotasResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.AlterClientQuotasResponse, _abc.Awaitable[_admin_pb2.AlterClientQuotasResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def ElectLeaders(
         self,
         request: _admin_pb2.ElectLeadersRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.ElectLeadersResponse, _abc.Awaitable[_admin_pb2.ElectLeadersResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.ElectLeadersResponse, _abc.Awaitable[_admin_pb2.ElectLeadersResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def AlterPartitionReassignments(
         self,
         request: _admin_pb2.AlterPartitionReassignmentsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.AlterPartitionReassignmentsResponse, _abc.Awaitable[_admin_pb2.AlterPartitionReassignmentsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.AlterPartitionReassignmentsResponse, _abc.Awaitable[_admin_pb2.AlterPartitionReassignmentsResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def ListPartitionReassignments(
         self,
         request: _admin_pb2.ListPartitionReassignmentsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.ListPartitionReassignmentsResponse, _abc.Awaitable[_admin_pb2.ListPartitionReassignmentsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.ListPartitionReassignmentsResponse, _abc.Awaitable[_admin_pb2.ListPartitionReassignmentsResponse]]:
+        """Any node takes it, and answers from its copy of the metadata."""
 
     @_abc_1.abstractmethod
     def DescribeLogDirs(
@@ -284,14 +395,15 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.ReadStrayLogRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.ReadStrayLogResponse, _abc.Awaitable[_admin_pb2.ReadStrayLogResponse]]:
-        """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again."""
+        """Call the node that has the stray log. To restore one, read it and publish its records again."""
 
     @_abc_1.abstractmethod
     def DeleteStrayLog(
         self,
         request: _admin_pb2.DeleteStrayLogRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DeleteStrayLogResponse, _abc.Awaitable[_admin_pb2.DeleteStrayLogResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DeleteStrayLogResponse, _abc.Awaitable[_admin_pb2.DeleteStrayLogResponse]]:
+        """Call the node that has the stray log."""
 
     @_abc_1.abstractmethod
     def Scrub(
@@ -299,7 +411,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.ScrubRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.ScrubResponse, _abc.Awaitable[_admin_pb2.ScrubResponse]]:
-        """Starts or describes a scrub of the responding node: it reads all its logs, and repairs the damage that it finds."""
+        """Starts or describes a scrub of the responding node: call each node. A scrub reads all the node's logs, and repairs
+        the damage that it finds.
+        """
 
     @_abc_1.abstractmethod
     def AcceptLoss(
@@ -314,42 +428,48 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _admin_pb2.UnregisterBrokerRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.UnregisterBrokerResponse, _abc.Awaitable[_admin_pb2.UnregisterBrokerResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.UnregisterBrokerResponse, _abc.Awaitable[_admin_pb2.UnregisterBrokerResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def DescribeQuorum(
         self,
         request: _admin_pb2.DescribeQuorumRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DescribeQuorumResponse, _abc.Awaitable[_admin_pb2.DescribeQuorumResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DescribeQuorumResponse, _abc.Awaitable[_admin_pb2.DescribeQuorumResponse]]:
+        """Any node takes it, and asks the quorum's leader. If the leader does not answer, the node returns its own view."""
 
     @_abc_1.abstractmethod
     def AddVoter(
         self,
         request: _admin_pb2.AddVoterRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.AddVoterResponse, _abc.Awaitable[_admin_pb2.AddVoterResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.AddVoterResponse, _abc.Awaitable[_admin_pb2.AddVoterResponse]]:
+        """Any node takes it, and forwards it to the quorum's leader."""
 
     @_abc_1.abstractmethod
     def RemoveVoter(
         self,
         request: _admin_pb2.RemoveVoterRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.RemoveVoterResponse, _abc.Awaitable[_admin_pb2.RemoveVoterResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.RemoveVoterResponse, _abc.Awaitable[_admin_pb2.RemoveVoterResponse]]:
+        """Any node takes it, and forwards it to the quorum's leader."""
 
     @_abc_1.abstractmethod
     def TransferLeadership(
         self,
         request: _admin_pb2.TransferLeadershipRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.TransferLeadershipResponse, _abc.Awaitable[_admin_pb2.TransferLeadershipResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.TransferLeadershipResponse, _abc.Awaitable[_admin_pb2.TransferLeadershipResponse]]:
+        """Any node takes it, and forwards it to the quorum's leader."""
 
     @_abc_1.abstractmethod
     def UpdateMetadataLevel(
         self,
         request: _admin_pb2.UpdateMetadataLevelRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.UpdateMetadataLevelResponse, _abc.Awaitable[_admin_pb2.UpdateMetadataLevelResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.UpdateMetadataLevelResponse, _abc.Awaitable[_admin_pb2.UpdateMetadataLevelResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
     @_abc_1.abstractmethod
     def CheckSafeToStop(
@@ -357,7 +477,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.CheckSafeToStopRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.CheckSafeToStopResponse, _abc.Awaitable[_admin_pb2.CheckSafeToStopResponse]]:
-        """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
+        """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes. Any
+        node takes it, and forwards it to the active controller.
+        """
 
     @_abc_1.abstractmethod
     def ListTransactions(
@@ -372,7 +494,8 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _admin_pb2.DescribeTransactionRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DescribeTransactionResponse, _abc.Awaitable[_admin_pb2.DescribeTransactionResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DescribeTransactionResponse, _abc.Awaitable[_admin_pb2.DescribeTransactionResponse]]:
+        """Any node takes it, and forwards it to the transaction's coordinator."""
 
     @_abc_1.abstractmethod
     def AbortTransaction(
@@ -380,7 +503,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.AbortTransactionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.AbortTransactionResponse, _abc.Awaitable[_admin_pb2.AbortTransactionResponse]]:
-        """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated."""
+        """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated. Any node
+        takes it, and forwards it to the transaction's coordinator.
+        """
 
     @_abc_1.abstractmethod
     def FindHangingTransactions(
@@ -388,7 +513,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.FindHangingTransactionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.FindHangingTransactionsResponse, _abc.Awaitable[_admin_pb2.FindHangingTransactionsResponse]]:
-        """Finds open transactions that no coordinator knows, in the partitions that the responding node leads."""
+        """Finds open transactions that no coordinator knows, in the partitions that the responding node leads: call each
+        node.
+        """
 
     @_abc_1.abstractmethod
     def AbortHangingTransaction(
@@ -411,14 +538,16 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _admin_pb2.DescribeBackupRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DescribeBackupResponse, _abc.Awaitable[_admin_pb2.DescribeBackupResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DescribeBackupResponse, _abc.Awaitable[_admin_pb2.DescribeBackupResponse]]:
+        """Any node takes it, and asks the other live nodes for their problems and downloads."""
 
     @_abc_1.abstractmethod
     def ListRestorePoints(
         self,
         request: _admin_pb2.ListRestorePointsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.ListRestorePointsResponse, _abc.Awaitable[_admin_pb2.ListRestorePointsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.ListRestorePointsResponse, _abc.Awaitable[_admin_pb2.ListRestorePointsResponse]]:
+        """Any node takes it, and reads the object store itself."""
 
     @_abc_1.abstractmethod
     def CreateRestorePoint(
@@ -426,7 +555,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.CreateRestorePointRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.CreateRestorePointResponse, _abc.Awaitable[_admin_pb2.CreateRestorePointResponse]]:
-        """Tries until shortly before the call's deadline."""
+        """Any node takes it, and forwards it to the active controller. It tries until shortly before the call's deadline."""
 
     @_abc_1.abstractmethod
     def VerifyRestorePoint(
@@ -434,7 +563,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.VerifyRestorePointRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.VerifyRestorePointResponse, _abc.Awaitable[_admin_pb2.VerifyRestorePointResponse]]:
-        """Reads records back for about a second. Repeat the call, at any node, while the response has a position."""
+        """Any node takes it, and reads the object store itself. It reads records back for about a second. Repeat the call, at
+        any node, while the response has a position.
+        """
 
     @_abc_1.abstractmethod
     def Restore(
@@ -442,7 +573,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.RestoreRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.RestoreResponse, _abc.Awaitable[_admin_pb2.RestoreResponse]]:
-        """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
+        """Any node takes it, and forwards it to the active controller. It responds when the topics exist; DescribeBackup
+        shows the rest. To continue the restore of a cluster, call it again.
+        """
 
     @_abc_1.abstractmethod
     def AcceptRemoteLoss(
@@ -450,7 +583,9 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.AcceptRemoteLossRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.AcceptRemoteLossResponse, _abc.Awaitable[_admin_pb2.AcceptRemoteLossResponse]]:
-        """Gives up records that are lost in the object store, exactly as DescribeBackup lists them."""
+        """Gives up records that are lost in the object store, exactly as DescribeBackup lists them. Any node takes it, and
+        forwards it to the active controller.
+        """
 
     @_abc_1.abstractmethod
     def DescribeAcls(
@@ -458,21 +593,29 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DescribeAclsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DescribeAclsResponse, _abc.Awaitable[_admin_pb2.DescribeAclsResponse]]:
-        """These four fail with SECURITY_DISABLED on a node without an authorizer."""
+        """Any node takes it, and answers from its copy of the metadata. It fails with SECURITY_DISABLED on a node without an
+        authorizer.
+        """
 
     @_abc_1.abstractmethod
     def CreateAcls(
         self,
         request: _admin_pb2.CreateAclsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.CreateAclsResponse, _abc.Awaitable[_admin_pb2.CreateAclsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.CreateAclsResponse, _abc.Awaitable[_admin_pb2.CreateAclsResponse]]:
+        """Any node takes it, and forwards it to the active controller. It fails with SECURITY_DISABLED on a node without an
+        authorizer.
+        """
 
     @_abc_1.abstractmethod
     def DeleteAcls(
         self,
         request: _admin_pb2.DeleteAclsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DeleteAclsResponse, _abc.Awaitable[_admin_pb2.DeleteAclsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DeleteAclsResponse, _abc.Awaitable[_admin_pb2.DeleteAclsResponse]]:
+        """Any node takes it, and forwards it to the active controller. It fails with SECURITY_DISABLED on a node without an
+        authorizer.
+        """
 
     @_abc_1.abstractmethod
     def ExplainAccess(
@@ -480,20 +623,24 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.ExplainAccessRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.ExplainAccessResponse, _abc.Awaitable[_admin_pb2.ExplainAccessResponse]]:
-        """Tells whether the responding node allows an operation to a principal, and which ACL or setting decides."""
+        """Tells whether the responding node allows an operation to a principal, and which ACL or setting decides. Any node
+        takes it. It fails with SECURITY_DISABLED on a node without an authorizer.
+        """
 
     @_abc_1.abstractmethod
     def DescribeUserScramCredentials(
         self,
         request: _admin_pb2.DescribeUserScramCredentialsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.DescribeUserScramCredentialsResponse, _abc.Awaitable[_admin_pb2.DescribeUserScramCredentialsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.DescribeUserScramCredentialsResponse, _abc.Awaitable[_admin_pb2.DescribeUserScramCredentialsResponse]]:
+        """Any node takes it, and answers from its copy of the metadata."""
 
     @_abc_1.abstractmethod
     def AlterUserScramCredentials(
         self,
         request: _admin_pb2.AlterUserScramCredentialsRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_admin_pb2.AlterUserScramCredentialsResponse, _abc.Awaitable[_admin_pb2.AlterUserScramCredentialsResponse]]: ...
+    ) -> _typing.Union[_admin_pb2.AlterUserScramCredentialsResponse, _abc.Awaitable[_admin_pb2.AlterUserScramCredentialsResponse]]:
+        """Any node takes it, and forwards it to the active controller."""
 
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -49,16 +49,20 @@ class _DeliveryOrder:
 class _DeliveryOrderEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_DeliveryOrder.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     DELIVERY_ORDER_UNSPECIFIED: _DeliveryOrder.ValueType  # 0
-    """The next record of a key is delivered when the previous one is acknowledged. A nack delays only its key."""
+    """The same as BY_KEY."""
     DELIVERY_ORDER_PIPELINED: _DeliveryOrder.ValueType  # 1
     """Records are delivered without waiting for acknowledgements, in order within a partition, except for redeliveries."""
+    DELIVERY_ORDER_BY_KEY: _DeliveryOrder.ValueType  # 2
+    """The next record of a key is delivered when the previous one is acknowledged. A nack delays only its key."""
 
 class DeliveryOrder(_DeliveryOrder, metaclass=_DeliveryOrderEnumTypeWrapper): ...
 
 DELIVERY_ORDER_UNSPECIFIED: DeliveryOrder.ValueType  # 0
-"""The next record of a key is delivered when the previous one is acknowledged. A nack delays only its key."""
+"""The same as BY_KEY."""
 DELIVERY_ORDER_PIPELINED: DeliveryOrder.ValueType  # 1
 """Records are delivered without waiting for acknowledgements, in order within a partition, except for redeliveries."""
+DELIVERY_ORDER_BY_KEY: DeliveryOrder.ValueType  # 2
+"""The next record of a key is delivered when the previous one is acknowledged. A nack delays only its key."""
 Global___DeliveryOrder: _TypeAlias = DeliveryOrder  # noqa: Y015
 
 @_typing.final
@@ -659,6 +663,10 @@ Global___ConsumeRequest: _TypeAlias = ConsumeRequest  # noqa: Y015
 
 @_typing.final
 class Nack(_message.Message):
+    """Nacked records take memory on the node while they wait. If enough of them wait, their group gets no new records, of
+    any key, until it acknowledges some. The waiting records are still delivered when they are due.
+    """
+
     DESCRIPTOR: _descriptor.Descriptor
 
     ACK_ID_FIELD_NUMBER: _builtins.int

@@ -17,7 +17,7 @@ from ottla.cluster.listeners.grpc.dispatcher import Capacity, Dispatcher
 from ottla.cluster.listeners.grpc.limits.item_limits import Body
 from ottla.cluster.listeners.grpc.table import METHODS, Method
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
-from ottla.cluster.listeners.http.connect_errors import failure, refused
+from ottla.cluster.listeners.http.connect_errors import STREAMS_NEED_GRPC, failure, refused
 from ottla.cluster.listeners.http.errors import BusyError, DeadlineExceededError
 from ottla.cluster.listeners.http.message_formats import FORMS, MessageFormat, unzipped
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
@@ -96,7 +96,7 @@ class ConnectCalls:
             return failure(grpc.StatusCode.UNIMPLEMENTED, reason, 405, [("Allow", "POST")])
         form = _form_of(request.headers.get("content-type", ""))
         if form is None:
-            reason = f"unsupported content-type: use {' or '.join(FORMS)}"
+            reason = f"unsupported content-type: use {' or '.join(FORMS)}; {STREAMS_NEED_GRPC}"
             accepted = [("Accept-Post", ", ".join(FORMS))]
             return failure(grpc.StatusCode.INVALID_ARGUMENT, reason, 415, accepted)
         encoding = request.headers.get("content-encoding", "identity").lower()

@@ -13,6 +13,8 @@ from ottla.cluster.listeners.grpc.errors import status_code, status_of
 from ottla.cluster.listeners.http.router import HttpResponse
 from ottla.errors import OttlaError
 
+STREAMS_NEED_GRPC = "for streams, Connect's clients need the gRPC protocol and the address of a gRPC listener"
+
 # There is no entry for CANCELLED: a client that has disconnected gets no answer.
 HTTP_STATUS = {
     grpc.StatusCode.UNKNOWN: 500,

@@ -19,7 +19,7 @@ from ottla.cluster.listeners.grpc.limits.stream_limiter import TooManyStreamsErr
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
 from ottla.cluster.listeners.http.connect import CALLS_MAX, encode_message
-from ottla.cluster.listeners.http.connect_errors import failure, refused
+from ottla.cluster.listeners.http.connect_errors import STREAMS_NEED_GRPC, failure, refused
 from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.json_messages import read_query
 from ottla.cluster.listeners.http.logins import login_refusal, presented_credentials
@@ -77,7 +77,10 @@ class HttpRead:
     async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
         """Return a refusal, or None after the stream. Raises HttpPeerError, OSError."""
         if request.method != "GET":
-            reason = f"{request.method} is not allowed for Read: use GET, with the fields as query parameters"
+            reason = (
+                f"{request.method} is not allowed for Read: use GET, with the fields as query parameters; "
+                f"{STREAMS_NEED_GRPC}"
+            )
             return failure(grpc.StatusCode.UNIMPLEMENTED, reason, 405, [("Allow", "GET")])
         if not self._origins.permits_get(request.headers):
             origin = request.headers.get("origin", "another origin")[:200]

@@ -130,6 +130,16 @@ async def test_foreign_pages_are_refused_before_reading(method: str, headers: di
         assert bool(node.requests) == (status == 200)
 
 
+@pytest.mark.parametrize(("method", "status"), [("Read", 405), ("Consume", 415), ("StreamPublish", 415)])
+async def test_a_stream_of_the_connect_protocol_is_told_to_use_grpc(method: str, status: int) -> None:
+    async with serving() as node:
+        client = await Client.to(node.listener.port)
+        headers = {"Content-Type": "application/connect+proto"}
+        answered, _, body = await client.call(b"", headers, f"/ottla.v1.MessagingService/{method}")
+        assert answered == status
+        assert b"need the gRPC protocol" in body
+
+
 async def test_readers_reconnect_while_a_node_starts_or_stops() -> None:
     async with serving(SecurityProtocol.SASL_PLAINTEXT, opened=False) as node:
         status, _, body = await (await Client.to(node.listener.port)).call(b"", {}, HttpRead.path, "GET")

@@ -40,11 +40,14 @@ def test_each_record_comes_once_and_is_acknowledged(ottla_cluster: Cluster, list
     stream.cancel()
 
 
-def test_a_record_waits_for_the_previous_one_of_its_key(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+@pytest.mark.parametrize("order", [pb.DELIVERY_ORDER_UNSPECIFIED, pb.DELIVERY_ORDER_BY_KEY])
+def test_a_record_waits_for_the_previous_one_of_its_key(
+    ottla_cluster: Cluster, listeners: list[Any], order: "pb.DeliveryOrder.ValueType"
+) -> None:
     topic = ottla_cluster.topic(partitions=1)
     publish(listeners[0], topic, "a", "a1", "a2")
     publish(listeners[0], topic, "b", "b1")
-    stream = Stream(listeners[1], ottla_cluster.group(), [topic])
+    stream = Stream(listeners[1], ottla_cluster.group(), [topic], order=order)
     a1, b1 = stream.take(2)
     assert stream.texts == ["a1", "b1"]
     stream.ack([b1])

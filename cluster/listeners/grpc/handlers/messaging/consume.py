@@ -151,7 +151,7 @@ class GrpcConsume:
                 subscription.group, topics, subscription.topic_pattern, subscription.instance_id or None, REBALANCE_MS
             ),
             latest=subscription.start == pb.START_POSITION_LATEST,
-            by_key=subscription.order == pb.DELIVERY_ORDER_UNSPECIFIED,
+            by_key=subscription.order != pb.DELIVERY_ORDER_PIPELINED,
             max_records=min(subscription.max_outstanding_records or DEFAULT_RECORDS, RECORDS_MAX),
             max_bytes=min(subscription.max_outstanding_bytes or DEFAULT_BYTES, BYTES_MAX),
             max_deliveries=subscription.max_deliveries,
