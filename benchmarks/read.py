@@ -11,7 +11,7 @@ import tempfile
 import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -63,6 +63,23 @@ def _jetstream(folder: Path) -> Iterator[Cluster]:
         yield Cluster(cluster.addresses, cluster.pids, lambda _: uuid.uuid4().hex, "nats", load, apis)
 
 
+def available_systems() -> list[Callable[[Path], AbstractContextManager[Cluster]]]:
+    """Return a function for each installed system, which runs a cluster in a new folder."""
+    if shutil.which("nats-server"):
+        return [_ottla, _jetstream]
+    progress("NATS JetStream is left out: `nats-server` is not on the PATH")
+    return [_ottla]
+
+
+def filled_topic(program: Path, cluster: Cluster, records: int, scale: float) -> str:
+    """Return a new topic with at least this many records."""
+    topic, load = cluster.new_topic(PARTITIONS), cluster.bulk_load
+    options = {"addresses": cluster.addresses, "topic": topic, "seconds": 2 * scale, **load.options}
+    while records > 0:
+        records -= run_program(program, options, cluster.pids)[0]["records"]
+    return topic
+
+
 class ReadBenchmark(NamedTuple):
     """Each load returns its table. `scale` multiplies the durations and the backlog."""
 
@@ -79,12 +96,12 @@ class ReadBenchmark(NamedTuple):
             baseline = self._core_percent(cluster, api, PARTITIONS, FAN_OUT_S)
             total = self._core_percent(cluster, api, PARTITIONS, IDLE_S, readers=IDLE_READERS)
             totals[title], added[title] = [total], [total - baseline]
-        return _table(f"{IDLE_READERS:,} idle readers", {"% of a core": totals, "added by the readers": added})
+        return figures_table(f"{IDLE_READERS:,} idle readers", {"% of a core": totals, "added by the readers": added})
 
     def replay(self) -> str:
         """Measure one reader of a backlog."""
         backlog = round(BACKLOG * self.scale)
-        topics = [self._filled_topic(cluster, backlog) for cluster in self.clusters]
+        topics = [filled_topic(self.program, cluster, backlog, self.scale) for cluster in self.clusters]
         rates, costs = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
         for _ in range(self.runs):
             for cluster, topic in zip(self.clusters, topics, strict=True):
@@ -93,7 +110,7 @@ class ReadBenchmark(NamedTuple):
                     rates[title].append(backlog / elapsed_s)
                     costs[title].append(used_s / backlog * 1e6)
         columns = {"records/s": rates, "`Read` / this": _ratios(rates), "CPU µs per record": costs}
-        return _table(f"replay of {backlog:,} records", columns)
+        return figures_table(f"replay of {backlog:,} records", columns)
 
     def fan_out(self) -> str:
         """Measure a producer without readers, and with those of each API."""
@@ -106,7 +123,7 @@ class ReadBenchmark(NamedTuple):
                     totals[title].append(total)
                     added[title].append(total - baseline)
         columns = {"% of a core": totals, "added by the readers": added, "`Read` / this": _ratios(added)}
-        return _table(f"{FAN_OUT_READERS} readers of {FAN_OUT_RATE} records/s", columns)
+        return figures_table(f"{FAN_OUT_READERS} readers of {FAN_OUT_RATE} records/s", columns)
 
     def _core_percent(self, cluster: Cluster, api: str, partitions: int, seconds: float, **options: int) -> float:
         topic = cluster.new_topic(partitions)
@@ -118,13 +135,6 @@ class ReadBenchmark(NamedTuple):
         target = {"addresses": cluster.addresses, "topic": topic, "api": cluster.publish_api, "read-api": api}
         report, used_s = run_program(self.program, {**target, **options}, cluster.pids)
         return report["elapsed_s"], used_s
-
-    def _filled_topic(self, cluster: Cluster, records: int) -> str:
-        topic, load = cluster.new_topic(PARTITIONS), cluster.bulk_load
-        options = {"addresses": cluster.addresses, "topic": topic, "seconds": 2 * self.scale, **load.options}
-        while records > 0:
-            records -= run_program(self.program, options, cluster.pids)[0]["records"]
-        return topic
 
 
 READ_LOADS = {"fan-out": ReadBenchmark.fan_out, "replay": ReadBenchmark.replay, "idle": ReadBenchmark.idle}
@@ -138,11 +148,18 @@ def _ratios(figures: Figures) -> Figures:
     }
 
 
-def _table(load: str, columns: Mapping[str, Figures]) -> str:
+def figures_table(load: str, columns: Mapping[str, Figures]) -> str:
+    """Return a table in Markdown, with a row for each API."""
     rows = [[load, *columns], ["---"] * (1 + len(columns))]
     titles = next(iter(columns.values()))
     rows += [[title, *(summary(figures.get(title, ())) for figures in columns.values())] for title in titles]
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def replace_table(page: Path, number: int, table: str) -> None:
+    """Renew one of the tables of a page, which are counted from 0."""
+    text = page.read_text("utf-8")
+    page.write_text(text.replace(re.findall(r"(?m)(?:^\|.*\n)+", text)[number], table), "utf-8")
 
 
 def _parse_options() -> argparse.Namespace:
@@ -163,11 +180,7 @@ def _parse_options() -> argparse.Namespace:
 
 def main() -> None:
     """Measure each load on new clusters, and print its table."""
-    options, systems = _parse_options(), [_ottla]
-    if shutil.which("nats-server"):
-        systems.append(_jetstream)
-    else:
-        progress("NATS JetStream is left out: `nats-server` is not on the PATH")
+    options, systems = _parse_options(), available_systems()
     with tempfile.TemporaryDirectory(prefix="ottla-read-") as build:
         program = build_callers(Path(build))
         for name in options.loads or READ_LOADS:
@@ -177,9 +190,7 @@ def main() -> None:
                 table = READ_LOADS[name](ReadBenchmark(program, clusters, options.runs, options.scale))
             print(table, flush=True)
             if options.write:
-                page = PAGE.read_text("utf-8")
-                old = re.findall(r"(?m)(?:^\|.*\n)+", page)[list(READ_LOADS).index(name)]
-                PAGE.write_text(page.replace(old, table), "utf-8")
+                replace_table(PAGE, list(READ_LOADS).index(name), table)
 
 
 if __name__ == "__main__":

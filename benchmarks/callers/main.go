@@ -1,4 +1,4 @@
-// A load of small requests, or of readers. benchmarks/publish.py builds it, because it imports the Go example.
+// A load of small requests, readers or workers. benchmarks/publish.py builds it, because it imports the Go example.
 //
 // It prints an empty line when its warm-up ends, and then its results as JSON.
 package main
@@ -115,6 +115,10 @@ func main() {
 	nodes, senders := strings.Split(*addresses, ","), []caller{}
 	if *readAPI != "" {
 		measureReaders(nodes)
+		return
+	}
+	if *workAPI != "" {
+		measureWorkers(nodes)
 		return
 	}
 	for connection := range min(*connections, *callers) {

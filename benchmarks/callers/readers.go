@@ -18,7 +18,7 @@ import (
 var (
 	readAPI = flag.String("read-api", "", "measure readers instead of callers: read, consume or nats")
 	readers = flag.Int("readers", 0, "each receives all records of a new topic")
-	backlog = flag.Int("backlog", 0, "instead, one reader replays this many existing records")
+	backlog = flag.Int("backlog", 0, "existing records that one reader replays instead, or that the workers share")
 )
 
 const readersPerConnection = 10

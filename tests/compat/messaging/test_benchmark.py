@@ -1,4 +1,4 @@
-"""Runs benchmarks/publish.py and read.py, whose load generator is built on the Go example."""
+"""Runs benchmarks/publish.py, read.py and workers.py, whose load generator is built on the Go example."""
 
 import json
 import subprocess
@@ -26,3 +26,9 @@ def test_each_load_of_readers_runs() -> None:
     command = [sys.executable, "-m", "benchmarks.read", "--runs=1", "--scale=0.1"]
     tables = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
     assert (tables.count("| `Read` |"), tables.count("| `Consume` |")) == (3, 2)
+
+
+def test_each_load_of_workers_runs() -> None:
+    command = [sys.executable, "-m", "benchmarks.workers", "--runs=1", "--scale=0.1"]
+    tables = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
+    assert (tables.count("| `Pull` |"), tables.count("| `Consume` |")) == (2, 2)
