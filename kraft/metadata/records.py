@@ -28,6 +28,8 @@ RECORDS_CLASS_LEVEL = 7
 """All nodes accept and relay requests of the traffic class RECORDS."""
 TOPIC_GROWTH_LEVEL = 7
 """All nodes can read `TopicGrowth`."""
+PULL_OPTIONS_LEVEL = 7
+"""No group's coordinator ignores `max_deliveries` and `start` of a forwarded Pull."""
 LATEST_METADATA_LEVEL = 7
 
 NO_LEADER = -1

@@ -59,7 +59,6 @@ KEY_SHOWN = 40
 WAITING_BYTES = 1200
 """The memory for one record in the retry log, without its key."""
 EXPIRED = FailureReason(message="its time to live has passed", non_retryable=True)
-BROKEN_OFF = FailureReason(message="its consumer's stream ended each time before it was acknowledged")
 
 
 class DispatchSettings(NamedTuple):
@@ -337,15 +336,20 @@ class Dispatcher:
         self._engine.on_cancel(offset)
         self._signal_change()
 
-    def on_abandon(self, offset: int, *, alone: bool) -> None:
+    def on_abandon(self, offset: int, reason: FailureReason, *, alone: bool, max_attempts: int = 0) -> None:
         """Report that a record's consumer ended without a result for it.
 
         Args:
             alone: The consumer had no other record.
+            max_attempts: As in `Failure`.
         """
-        if self._engine.on_abandon(offset, self._clock.now_ms(), alone=alone):
-            self._writer.reasons[offset] = BROKEN_OFF
+        if self._engine.on_abandon(offset, self._clock.now_ms(), alone=alone, max_attempts=max_attempts):
+            self._writer.reasons[offset] = reason
         self._signal_change()
+
+    def must_be_delivered_alone(self, offset: int, max_attempts: int) -> bool:
+        """Return what `HandlerCall.alone` would be for a running record if it had `max_attempts` attempts."""
+        return self._engine.must_be_delivered_alone(offset, max_attempts)
 
     def has_waited_only_for_store(self, offset: int) -> bool:
         """Return whether a record that has failed has used no attempt, because its large value was unreachable."""

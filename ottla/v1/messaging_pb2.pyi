@@ -805,6 +805,8 @@ class PullRequest(_message.Message):
     MAX_RESPONSE_BYTES_FIELD_NUMBER: _builtins.int
     PRIORITIES_FIELD_NUMBER: _builtins.int
     DEAD_LETTER_EXPIRED_FIELD_NUMBER: _builtins.int
+    MAX_DELIVERIES_FIELD_NUMBER: _builtins.int
+    START_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     max_records: _builtins.int
     """0 means 100."""
@@ -824,6 +826,16 @@ class PullRequest(_message.Message):
     """
     dead_letter_expired: _builtins.bool
     """As in Subscription. The call that begins to read the group decides; later ones may omit it."""
+    max_deliveries: _builtins.int
+    """After this many deliveries without an ack, a record that this call leases goes to GROUP.dead-letters. 0: never.
+    A missed deadline counts like the end of a stream in Subscription: only a record that was leased alone is given up,
+    and a record whose `delivery` reaches the limit that way is leased alone. Calls may have different limits.
+    Needs metadata level 7.
+    """
+    start: Global___StartPosition.ValueType
+    """Applies only to partitions for which the group has no committed offset. If calls differ, the most recent one
+    decides when the group gets such a partition. Needs metadata level 7.
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Required in the first call for a group; optional afterwards."""
@@ -844,10 +856,12 @@ class PullRequest(_message.Message):
         max_response_bytes: _builtins.int = ...,
         priorities: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         dead_letter_expired: _builtins.bool = ...,
+        max_deliveries: _builtins.int = ...,
+        start: Global___StartPosition.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_deadline_ms", b"ack_deadline_ms", "dead_letter_expired", b"dead_letter_expired", "group", b"group", "max_records", b"max_records", "max_response_bytes", b"max_response_bytes", "max_wait_ms", b"max_wait_ms", "priorities", b"priorities", "text", b"text", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_deadline_ms", b"ack_deadline_ms", "dead_letter_expired", b"dead_letter_expired", "group", b"group", "max_deliveries", b"max_deliveries", "max_records", b"max_records", "max_response_bytes", b"max_response_bytes", "max_wait_ms", b"max_wait_ms", "priorities", b"priorities", "start", b"start", "text", b"text", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -62,6 +62,8 @@ class AssignedPartitions:
         self._tasks: asyncio.TaskGroup
         self._logs: NodeLogs
         self._dead_letters: GroupDeadLetterTopic
+        self.latest = options.latest
+        """`ConsumerOptions.latest` for the partitions that are assigned from now on."""
         self.changes = 0
         """Counts the changes of the assignment."""
 
@@ -124,13 +126,7 @@ class AssignedPartitions:
             if self._node.authorizer.enabled and not self._may_read(source.topic):
                 continue
             owner = NodePartitionOwner(
-                source,
-                self._member_id,
-                self._records,
-                self._commits,
-                self._logs,
-                self._node,
-                latest=self._options.latest,
+                source, self._member_id, self._records, self._commits, self._logs, self._node, latest=self.latest
             )
             worker = PartitionWorker(source, self._settings, owner, self._logs, self._dead_letters, self._clock)
             self._workers[partition] = worker

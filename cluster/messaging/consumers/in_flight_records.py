@@ -38,6 +38,8 @@ MAX_WITHHELD_PER_STEP = 100
 """How many expired or undecodable records one `deliver` handles, so that it does not block the event loop."""
 REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
 NACKED = FailureReason(message="not acknowledged by its consumer")
+BROKEN_OFF = FailureReason(message="its consumer's stream ended each time before it was acknowledged")
+DEADLINE_MISSED = FailureReason(message="not acknowledged before its deadline")
 
 
 class DeliveredRecord(NamedTuple):
@@ -248,10 +250,10 @@ class InFlightRecords:
         """Return the ids of the records in flight before an offset."""
         return [ack_id for ack_id, delivery in self._in_flight.items() if delivery.record.offset < offset]
 
-    def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> bool:
+    def nack(self, ack_id: str, after_ms: int, *, reject: bool, max_deliveries: int = 0) -> bool:
         """Redeliver a record after `after_ms`. With `reject`, or after `max_deliveries`, it becomes a dead letter.
 
-        Returns False if it is no longer in flight.
+        With 0, the consumer's own limit applies. Returns False if the record is no longer in flight.
         """
         delivery = self._in_flight.get(ack_id)
         if delivery is None:
@@ -259,7 +261,9 @@ class InFlightRecords:
         expires_ms = expires_at_ms(delivery.record.headers)
         # In key order, the nack is logged, because another engine may make the next delivery. Pull closes its engine
         # whenever the group is idle.
-        failure = Failure(reject, after_ms, must_log=self.dispatcher.by_key, expires_ms=expires_ms)
+        failure = Failure(
+            reject, after_ms, must_log=self.dispatcher.by_key, expires_ms=expires_ms, max_attempts=max_deliveries
+        )
         self.dispatcher.on_failure(delivery.record.offset, REJECTED if reject else NACKED, failure)
         self._end_delivery(delivery)
         return True
@@ -284,8 +288,16 @@ class InFlightRecords:
         """
         for delivery in tuple(self._in_flight.values()):
             if delivery is not unsent:
-                self.dispatcher.on_abandon(delivery.record.offset, alone=alone)
+                self.dispatcher.on_abandon(delivery.record.offset, BROKEN_OFF, alone=alone)
                 self._end_delivery(delivery)
+
+    def miss_deadline(self, ack_id: str, max_deliveries: int, *, alone: bool) -> None:
+        """End one delivery as `abandon` does, because its lease has expired."""
+        if (delivery := self._in_flight.get(ack_id)) is not None:
+            self.dispatcher.on_abandon(
+                delivery.record.offset, DEADLINE_MISSED, alone=alone, max_attempts=max_deliveries
+            )
+            self._end_delivery(delivery)
 
     def _end_delivery(self, delivery: DeliveredRecord) -> None:
         del self._in_flight[delivery.ack_id]

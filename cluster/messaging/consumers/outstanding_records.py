@@ -157,6 +157,11 @@ class OutstandingRecords:
         partition = self._partitions.get(reading_of(record.ack_id))
         return partition is not None and partition.is_in_flight(record)
 
+    def must_be_leased_alone(self, record: DeliveredRecord, max_deliveries: int) -> bool:
+        """Return whether this delivery has to show if the record is the one that makes clients miss their deadlines."""
+        dispatcher = self._partitions[reading_of(record.ack_id)].dispatcher
+        return dispatcher.must_be_delivered_alone(record.record.offset, max_deliveries)
+
     # Outcomes.
 
     def acknowledge(self, ack_ids: Iterable[str], *, through: bool = False) -> None:
@@ -184,10 +189,10 @@ class OutstandingRecords:
                 partition.wake()
         self._commit_and_wake_stream()
 
-    def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
+    def nack(self, ack_id: str, after_ms: int, *, reject: bool, max_deliveries: int = 0) -> None:
         """Deliver a record again after a delay, or make it a dead letter. Raises InvalidRequestError."""
         partition = self._partitions.get(parse_ack_id(ack_id).reading)
-        if partition is None or not partition.nack(ack_id, after_ms, reject=reject):
+        if partition is None or not partition.nack(ack_id, after_ms, reject=reject, max_deliveries=max_deliveries):
             self._commits.add_late_ack(ack_id)
         self._commit_and_wake_stream()
 
@@ -201,6 +206,13 @@ class OutstandingRecords:
         partition = self._partitions.get(parse_ack_id(ack_id).reading)
         if partition is not None:
             partition.return_unprocessed(ack_id)
+            self._commit_and_wake_stream()
+
+    def miss_deadline(self, ack_id: str, max_deliveries: int, *, alone: bool) -> None:
+        """Count a record whose lease has expired like one of a disconnected client."""
+        partition = self._partitions.get(reading_of(ack_id))
+        if partition is not None:
+            partition.miss_deadline(ack_id, max_deliveries, alone=alone)
             self._commit_and_wake_stream()
 
     def return_held_record(self) -> None:

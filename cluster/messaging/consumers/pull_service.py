@@ -62,6 +62,8 @@ class Receive(msgspec.Struct, frozen=True, tag=True):
     deadline_ms: int
     priorities: dict[str, int] = {}
     dead_letter_expired: bool = False
+    max_deliveries: int = 0
+    latest: bool = False
 
 
 class NegativeAck(msgspec.Struct, frozen=True, array_like=True):
@@ -259,8 +261,14 @@ class PullService:
             if not before.closed.is_set():
                 raise NotReadYetError(request.group)
         group = self._group(request)
+        group.set_start(latest=request.latest)
         records = await group.pull(
-            request.pull_id, request.max_records, request.max_bytes, ends_s - loop.time(), request.deadline_ms / 1000
+            request.pull_id,
+            request.max_records,
+            request.max_bytes,
+            ends_s - loop.time(),
+            request.deadline_ms / 1000,
+            request.max_deliveries,
         )
         try:
             # The client may have lost a right while it waited.
@@ -312,10 +320,11 @@ class PullService:
         priorities = checked_priorities(request.priorities, topics)
         options = ConsumerOptions(
             subscription=subscription,
-            latest=False,
+            latest=request.latest,
             by_key=True,
             max_records=LEASED_RECORDS_MAX,
             max_bytes=LEASED_BYTES_MAX,
+            # Each lease has the limit of its own call.
             max_deliveries=0,
             priorities=priorities,
             dead_letter_expired=request.dead_letter_expired,

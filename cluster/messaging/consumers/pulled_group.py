@@ -44,6 +44,9 @@ class NotReadYetError(OttlaError):
 class _Lease(NamedTuple):
     pull_id: str
     duration_s: float
+    max_deliveries: int
+    alone: bool
+    """Whether the pull got no other record."""
     deadline_s: float
 
 
@@ -60,7 +63,10 @@ class PulledGroup:
         """By ack id."""
         self._leased_by_pull: dict[str, dict[str, None]] = {}
         """The ack ids of each pull that are still leased, in the order of their delivery."""
-        self._too_large: dict[str, DeliveredRecord] = {}
+        self._set_aside: dict[str, DeliveredRecord] = {}
+        """Records that were too large for a pull, or must be leased alone. The next pull that accepts the size of one
+        gets only that one.
+        """
         self._timeouts: dict[str, asyncio.Timeout] = {}
         self._waiting = 0
         self._pending_acks: dict[str, asyncio.Future[bool]] = {}
@@ -73,13 +79,18 @@ class PulledGroup:
         """Return whether the group needs a new instance."""
         return self._consumer.state.has_ended or self._consumer.state.is_leaving
 
+    def set_start(self, *, latest: bool) -> None:
+        """Choose where the group starts in partitions without a committed offset that it is assigned from now on."""
+        self._consumer.partitions.latest = latest
+
     async def pull(
-        self, pull_id: str, max_records: int, max_bytes: int, wait_s: float, deadline_s: float
+        self, pull_id: str, max_records: int, max_bytes: int, wait_s: float, deadline_s: float, max_deliveries: int = 0
     ) -> Sequence[DeliveredRecord]:
         """Return the next records as soon as there are any, or none after `wait_s`.
 
         A record larger than `max_bytes` waits for a client that accepts it. Its key waits, too, and other keys
         continue. A repeated `pull_id` means that the previous response was lost, so its records are delivered again.
+        `max_deliveries` applies to the nacks and the deadline of the returned records; 0 is no limit.
 
         Raises TooManyPullsError, RecordExceedsResponseError when nothing else is left after `wait_s`, and the error
         that prevents the group or one of its partitions from being read. Raises NotReadYetError instead of returning
@@ -97,7 +108,7 @@ class PulledGroup:
         timeout = self._timeouts[pull_id] = asyncio.timeout(wait_s)
         try:
             async with timeout, self._lock:
-                while not (records := self._next(max_bytes, max_records)):
+                while not (records := self._next(max_bytes, max_records, max_deliveries)):
                     if self._consumer.state.error is not None:
                         raise self._consumer.state.error
                     if self.is_over:
@@ -105,7 +116,7 @@ class PulledGroup:
                     self._may_have_records.clear()
                     await self._may_have_records.wait()
         except TimeoutError:
-            self._require_exhausted()
+            self._require_exhausted(max_bytes)
             return []
         finally:
             self._waiting -= 1
@@ -113,37 +124,51 @@ class PulledGroup:
             if self._timeouts.get(pull_id) is timeout:
                 del self._timeouts[pull_id]
             self._used_s = loop.time()
+        lease = _Lease(pull_id, deadline_s, max_deliveries, len(records) == 1, loop.time() + deadline_s)
         for record in records:
-            self._lease(record.ack_id, pull_id, deadline_s)
+            self._lease(record.ack_id, lease)
         return records
 
-    def _require_exhausted(self) -> None:
+    def _require_exhausted(self, max_bytes: int) -> None:
         """Raise the reason why a pull has got no records, unless there are none."""
-        for record in self._too_large.values():
-            raise record_exceeds_response(record, record.size) from None
+        for record in self._set_aside.values():
+            if record.size > max_bytes:
+                raise record_exceeds_response(record, record.size) from None
         if (refusal := self._consumer.partitions.refusal()) is not None:
             raise refusal from None
-        if not self._consumer.is_exhausted:
+        if self._set_aside or not self._consumer.is_exhausted:
             raise NotReadYetError(self.options.subscription.group) from None
 
-    def _next(self, max_bytes: int, max_records: int) -> Sequence[DeliveredRecord]:
+    def _next(self, max_bytes: int, max_records: int, max_deliveries: int) -> Sequence[DeliveredRecord]:
         consumer = self._consumer
-        for ack_id, record in tuple(self._too_large.items()):
+        for ack_id, record in tuple(self._set_aside.items()):
             if not consumer.records.is_in_flight(record):
-                del self._too_large[ack_id]
+                del self._set_aside[ack_id]
             elif record.size <= max_bytes:
-                return [self._too_large.pop(ack_id)]
+                return [self._set_aside.pop(ack_id)]
         for _ in range(MAX_TOO_LARGE_PER_STEP):
             records = consumer.take_records(max_bytes, max_records)
             if not records or records[0].size <= max_bytes:
-                return records
-            self._too_large[records[0].ack_id] = records[0]
-            if len(self._too_large) > TOO_LARGE_MAX:
-                first = next(iter(self._too_large))
-                del self._too_large[first]
+                return self._isolate_suspects(records, max_deliveries) if records and max_deliveries else records
+            self._set_aside[records[0].ack_id] = records[0]
+            if len(self._set_aside) > TOO_LARGE_MAX:
+                first = next(iter(self._set_aside))
+                del self._set_aside[first]
                 consumer.records.nack(first, TOO_LARGE_AGAIN_MS, reject=False)
         asyncio.get_running_loop().call_soon(self._may_have_records.set)
         return []
+
+    def _isolate_suspects(self, records: Sequence[DeliveredRecord], max_deliveries: int) -> Sequence[DeliveredRecord]:
+        """Return the records for one pull, and set those aside that must be leased alone. Unlike on a stream, the other
+        records need not wait for these, because other clients get them.
+        """
+        others = []
+        for record in records:
+            if record.attempt > 1 and self._consumer.records.must_be_leased_alone(record, max_deliveries):
+                self._set_aside[record.ack_id] = record
+            else:
+                others.append(record)
+        return others or [self._set_aside.pop(records[0].ack_id)]
 
     def return_unprocessed(self, pull_id: str, ack_ids: Iterable[str] = ()) -> None:
         """Return the records of a disconnected client to the group, and end the client's wait.
@@ -160,27 +185,26 @@ class PulledGroup:
             if self._end_lease(ack_id):
                 self._consumer.records.return_unprocessed(ack_id)
 
-    def _lease(self, ack_id: str, pull_id: str, duration_s: float) -> None:
-        deadline_s = asyncio.get_running_loop().time() + duration_s
-        self._leased[ack_id] = _Lease(pull_id, duration_s, deadline_s)
-        self._leased_by_pull.setdefault(pull_id, {})[ack_id] = None
-        heappush(self._deadlines, (deadline_s, ack_id))
+    def _lease(self, ack_id: str, lease: _Lease) -> None:
+        self._leased[ack_id] = lease
+        self._leased_by_pull.setdefault(lease.pull_id, {})[ack_id] = None
+        heappush(self._deadlines, (lease.deadline_s, ack_id))
         if len(self._deadlines) > 2 * len(self._leased):
             # Most entries belong to settled or renewed leases, and their deadlines may be hours away.
-            self._deadlines = [(lease.deadline_s, leased_id) for leased_id, lease in self._leased.items()]
+            self._deadlines = [(each.deadline_s, leased_id) for leased_id, each in self._leased.items()]
             heapify(self._deadlines)
         self._consumer.changed.set()
 
-    def _end_lease(self, ack_id: str) -> bool:
-        """Forget a record's lease, and return whether it had one."""
+    def _end_lease(self, ack_id: str) -> _Lease | None:
+        """Forget a record's lease, and return it if it had one."""
         lease = self._leased.pop(ack_id, None)
         if lease is None:
-            return False
+            return None
         ack_ids = self._leased_by_pull[lease.pull_id]
         del ack_ids[ack_id]
         if not ack_ids:
             del self._leased_by_pull[lease.pull_id]
-        return True
+        return lease
 
     async def acknowledge(self, ack_ids: Iterable[str]) -> Sequence[str]:
         """Acknowledge records and wait until that is committed.
@@ -200,19 +224,21 @@ class PulledGroup:
         return [ack_id for ack_id, is_committed in zip(unique_ids, outcomes, strict=True) if not is_committed]
 
     def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
-        """Redeliver a record after `after_ms`, or never with `reject`."""
-        self._end_lease(ack_id)
-        self._consumer.records.nack(ack_id, after_ms, reject=reject)
+        """Redeliver a record after `after_ms`, or never with `reject` or at the limit of its lease."""
+        lease = self._end_lease(ack_id)
+        self._consumer.records.nack(
+            ack_id, after_ms, reject=reject, max_deliveries=lease.max_deliveries if lease else 0
+        )
 
     def extend(self, ack_ids: Iterable[str]) -> Sequence[str]:
         """Renew the leases of these records. Returns the ids that are no longer leased."""
-        lost = []
+        lost, now_s = [], asyncio.get_running_loop().time()
         for ack_id in ack_ids:
             lease = self._leased.get(ack_id)
             if lease is None:
                 lost.append(ack_id)
             else:
-                self._lease(ack_id, lease.pull_id, lease.duration_s)
+                self._lease(ack_id, lease._replace(deadline_s=now_s + lease.duration_s))
         return lost
 
     async def run_until_idle(self) -> None:
@@ -225,8 +251,8 @@ class PulledGroup:
             self._resolve_acks()
             if consumer.state.is_leaving:
                 # No client will acknowledge them.
-                while self._too_large:
-                    consumer.records.return_unprocessed(self._too_large.popitem()[0])
+                while self._set_aside:
+                    consumer.records.return_unprocessed(self._set_aside.popitem()[0])
             now_s = loop.time()
             self._expire_leases(now_s)
             idle_at_s = self._used_s + IDLE_S
@@ -269,10 +295,14 @@ class PulledGroup:
                     future.set_result(is_committed)
 
     def _expire_leases(self, now_s: float) -> None:
-        """Redeliver records whose lease has expired."""
+        """Redeliver records whose lease has expired, or give them up."""
         while self._deadlines and self._deadlines[0][0] <= now_s:
             deadline_s, ack_id = heappop(self._deadlines)
             lease = self._leased.get(ack_id)
             if lease is not None and lease.deadline_s == deadline_s:
                 self._end_lease(ack_id)
-                self._consumer.records.nack(ack_id, 0, reject=False)
+                if lease.max_deliveries:
+                    self._consumer.records.miss_deadline(ack_id, lease.max_deliveries, alone=lease.alone)
+                else:
+                    # The record may return forever. Nacks move it to the retry log, so the group can commit beyond it.
+                    self._consumer.records.nack(ack_id, 0, reject=False)

@@ -25,17 +25,12 @@ async Task Publish()
 async Task Consume()
 {
     const string group = "billing";
-    // One record at a time, so that a record that crashes the program uses up only its own deliveries.
-    var pull = new { group, topics = new[] { topic }, text = true, maxRecords = 1, maxWaitMs = 1000 };
+    // One record at a time, so that other workers get the rest. After five deliveries, a record is a dead letter.
+    var pull = new { group, topics = new[] { topic }, text = true, maxRecords = 1, maxDeliveries = 5, maxWaitMs = 1000 };
     while (true)
     {
         if ((await nodes.Call("Pull", pull))["records"]!.AsArray() is not [{ } received]) continue;
         var ackId = (string)received["ackId"]!;
-        if ((int)received["delivery"]! > 5) // Pull has no max_deliveries
-        {
-            await nodes.Call("Acknowledge", new { group, nack = new[] { new { ackId, reject = true } } });
-            continue;
-        }
         Console.WriteLine($"{received["partition"]} {received["record"]!["offset"]} {received["record"]!["valueText"]}");
         await nodes.Call("Acknowledge", new { group, ack = new[] { ackId } });
     }

@@ -17,8 +17,10 @@ def is_proven(record: PendingRecord, health: HandlerHealth) -> bool:
 class AttemptLimit:
     """Applies `Retry.attempts` and `Retry.outage_timeout`. The methods take the health of the record's handler."""
 
-    def __init__(self, retry: Retry) -> None:
+    def __init__(self, retry: Retry, max_attempts: int = 0) -> None:
+        """A `max_attempts` other than 0 replaces `Retry.attempts`."""
         self._retry = retry
+        self._attempts = max_attempts or retry.attempts
         self._detects_outages = retry.outage_timeout_ms > 0
 
     def renew_attempts_if_proven(self, record: PendingRecord, health: HandlerHealth) -> bool:
@@ -31,7 +33,7 @@ class AttemptLimit:
         if tries.proven or not is_proven(record, health):
             return False
         # The retry log stores `proven`, so this happens once.
-        is_renewed = self._detects_outages and tries.calls >= self._retry.attempts
+        is_renewed = self._detects_outages and tries.calls >= self._attempts
         record.tries = tries._replace(proven=True, excused=tries.calls if is_renewed else tries.excused)
         return is_renewed
 
@@ -66,17 +68,28 @@ class AttemptLimit:
         """
         tries, retry = record.tries, self._retry
         is_its_fault = tries.proven and not health.is_outage and tries.how != STORE_OUTAGE
-        if is_its_fault and (undecodable or tries.counted >= retry.attempts):
+        if is_its_fault and (undecodable or tries.counted >= self._attempts):
             return True
-        return tries.calls >= retry.attempts and 0 < retry.outage_timeout_ms <= now_ms - tries.failed_ms
+        return tries.calls >= self._attempts and 0 < retry.outage_timeout_ms <= now_ms - tries.failed_ms
 
     def must_be_delivered_alone(self, tries: Attempts) -> bool:
         """Return whether a record's next call has to show if it is the one that ends its consumers."""
-        return tries.how == ABANDONED and tries.calls + 1 >= self._retry.attempts
+        return tries.how == ABANDONED and tries.calls + 1 >= self._attempts
+
+    def note_abandon(self, record: PendingRecord, now_ms: int, *, alone: bool) -> bool:
+        """Add a call whose consumer has ended to a record's attempts. Returns whether the record is given up."""
+        was_suspected = self.must_be_delivered_alone(record.tries)
+        tries = record.tries = record.tries.after_abandon(alone=alone)
+        if alone and (was_suspected or tries.counted >= self._attempts):
+            return True
+        if self.must_be_delivered_alone(tries):
+            # Other records go first, since this one may end the next consumer, too.
+            record.tries = tries._replace(due_ms=now_ms + self._retry.backoff.after(tries.calls))
+        return False
 
     def pause_ms(self, record: PendingRecord, failure: Failure) -> int:
         """Return the delay before the next call of a record that has failed."""
         tries = record.tries
         pause_ms = self._retry.backoff.after(tries.calls) if failure.after_ms is None else failure.after_ms
-        is_unlimited = tries.how in (OUTAGE, STORE_OUTAGE) or tries.counted >= self._retry.attempts
+        is_unlimited = tries.how in (OUTAGE, STORE_OUTAGE) or tries.counted >= self._attempts
         return pause_ms or (UNLIMITED_PAUSE_MS if is_unlimited and not failure.in_batch else 0)

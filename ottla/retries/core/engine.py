@@ -355,7 +355,7 @@ class RetryEngine:
         """Record an exception of the handler, or a nack. Returns whether the record is given up."""
         health = self._chosen_health.get(offset, self._health)
         record = self._end_unsuccessful(offset)
-        limit = self._attempt_limit
+        limit = self._limit_of_call(failure.max_attempts)
         limit.note_failure(record, failure, health, now_ms)
         # If other keys have succeeded since a record first failed, its failures are no sign of an outage.
         if failure.after_ms is None and not failure.non_retryable and not is_proven(record, health):
@@ -403,25 +403,24 @@ class RetryEngine:
             self._writes.note_attempts(record)
         self._wait_until_due(record)
 
-    def on_abandon(self, offset: int, now_ms: int, *, alone: bool) -> bool:
+    def on_abandon(self, offset: int, now_ms: int, *, alone: bool, max_attempts: int = 0) -> bool:
         """Record that a consumer ended without a result for the record. Returns whether the record is given up.
 
         `alone` says that the consumer had no other record. Only then does the call use up an attempt, because a
         consumer with several records may never have looked at this one. When a record has had nearly as many calls as
         it has attempts, it is delivered alone. If that consumer ends, too, the record is given up.
+        `max_attempts` is as in `Failure`.
         """
         record = self._end_unsuccessful(offset)
-        was_suspected = self._attempt_limit.must_be_delivered_alone(record.tries)
-        tries = record.tries = record.tries.after_abandon(alone=alone)
-        if alone and (was_suspected or tries.counted >= self._retry.attempts):
+        if self._limit_of_call(max_attempts).note_abandon(record, now_ms, alone=alone):
             self._moves.give_up(record)
             return True
-        if self._attempt_limit.must_be_delivered_alone(tries):
-            # Other records go first, since this one may end the next consumer, too.
-            record.tries = tries._replace(due_ms=now_ms + self._retry.backoff.after(tries.calls))
         self._writes.note_attempts(record)
         self._wait_until_due(record)
         return False
+
+    def _limit_of_call(self, max_attempts: int) -> AttemptLimit:
+        return AttemptLimit(self._retry, max_attempts) if max_attempts else self._attempt_limit
 
     def _wait_until_due(self, record: PendingRecord) -> None:
         """Have the record wait until it is due: in memory if that is soon, else in the retry log."""
@@ -525,6 +524,11 @@ class RetryEngine:
     def attempts_of(self, offset: int) -> Attempts:
         """Return the attempts at an unfinished record that has failed."""
         return self._records[offset].tries
+
+    def must_be_delivered_alone(self, offset: int, max_attempts: int) -> bool:
+        """Return what `HandlerCall.alone` would be for a running record if it had `max_attempts` attempts."""
+        record = self._records.get(offset)
+        return record is not None and self._limit_of_call(max_attempts).must_be_delivered_alone(record.tries)
 
     def key_of(self, offset: int) -> bytes | int:
         """Return the key of a record, or its offset if it has none or was finished before its action is written."""

@@ -193,3 +193,5 @@ class Failure(NamedTuple):
     """When the record expires. It does not delay its key beyond that."""
     store_outage: bool = False
     """The store for large values was unreachable, so the call is no attempt."""
+    max_attempts: int = 0
+    """If not 0, it replaces `Retry.attempts` for this call."""

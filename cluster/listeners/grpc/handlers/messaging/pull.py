@@ -16,6 +16,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.records import PULL_OPTIONS_LEVEL
 from ottla.v1 import messaging_pb2 as pb
 
 DEFAULT_RECORDS, RECORDS_MAX = 100, 10_000
@@ -62,6 +63,7 @@ class GrpcPull:
 
     async def _pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
         check_group(request.group)
+        self._check_queue_options(request)
         if request.topics:
             rights = ConsumerRights(self._authorizer, self._metadata_view, caller, "Pull", request.group)
             await check_topics(self._metadata_view, rights, request.topics, "")
@@ -80,6 +82,8 @@ class GrpcPull:
             deadline_ms,
             checked_priorities(request.priorities, request.topics),
             request.dead_letter_expired,
+            request.max_deliveries,
+            latest=request.start == pb.START_POSITION_LATEST,
         )
         pulled = await self._pulls.pull_records(receive, _max_wait_s(math.inf, time_left_s))
         response = pb.PullResponse()
@@ -87,6 +91,20 @@ class GrpcPull:
             put(response.records.add(), record, text=request.text)
         count_delivered(response.records, self._traffic)
         return response
+
+    def _check_queue_options(self, request: pb.PullRequest) -> None:
+        if request.max_deliveries < 0:
+            raise InvalidRequestError("max_deliveries is negative: omit it for no limit")
+        if request.start not in pb.StartPosition.values():
+            raise InvalidRequestError(
+                f"unknown start {request.start}: use START_POSITION_EARLIEST or START_POSITION_LATEST"
+            )
+        name = "max_deliveries" if request.max_deliveries else "start" if request.start else ""
+        if name and (level := self._metadata_view.current_image().metadata_level) < PULL_OPTIONS_LEVEL:
+            raise InvalidRequestError(
+                f"Pull cannot use {name} at metadata level {level}, because older nodes would ignore it: omit it, or "
+                f"upgrade all nodes and run `ottla cluster raise-level {PULL_OPTIONS_LEVEL}`"
+            )
 
     def undelivered(self, caller: Caller, request: pb.PullRequest, response: pb.PullResponse) -> None:
         """Return the records of a response that did not reach the client, so that other consumers get them."""
