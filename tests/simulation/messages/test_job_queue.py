@@ -54,8 +54,15 @@ class Queue:
         await publisher.publish(ANYBODY, pb.PublishRequest(topic=self.topic, partition=partition, records=records), 30)
 
     async def pull(self, **options: Any) -> Sequence[pb.ReceivedRecord]:
-        defaults = {"group": GROUP, "topics": [self.topic], "max_wait_ms": WAIT_MS, "ack_deadline_ms": DEADLINE_MS}
-        return (await self._listener().pull(ANYBODY, pb.PullRequest(text=True, **defaults | options), None)).records
+        request = pb.PullRequest(
+            group=options.pop("group", GROUP),
+            topics=options.pop("topics", [self.topic]),
+            max_wait_ms=options.pop("max_wait_ms", WAIT_MS),
+            ack_deadline_ms=options.pop("ack_deadline_ms", DEADLINE_MS),
+            text=True,
+            **options,
+        )
+        return (await self._listener().pull(ANYBODY, request, None)).records
 
     async def ack(self, records: Sequence[pb.ReceivedRecord]) -> None:
         request = pb.AcknowledgeRequest(group=GROUP, ack=[each.ack_id for each in records])

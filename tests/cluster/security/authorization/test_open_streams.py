@@ -115,6 +115,18 @@ async def test_consume_and_pull_deliver_nothing_after_the_end_of_a_right(topic: 
         await denied(node.call_grpc("Acknowledge", pb.AcknowledgeRequest(group="stock", ack=[leased.ack_id])))
 
 
+async def test_a_pull_gives_a_record_up_only_for_a_client_that_may_write_dead_letters() -> None:
+    async with secured_node() as node, asyncio.timeout(60):
+        await grant_role(node, [*handler_acls(ANONYMOUS, "billing", ["orders"]), *producer_acls(ANONYMOUS, "orders")])
+        await node.call_grpc("Publish", publication())
+        pull = pb.PullRequest(group="billing", topics=["orders"], max_deliveries=1, ack_deadline_ms=1, max_wait_ms=5000)
+        assert (await node.call_grpc("Pull", pull)).records
+        assert not (await node.call_grpc("Pull", pull)).records
+        assert node.broker.partitions.serve("billing.dead-letters", 0).high_watermark == 1
+        await node.add_acls(deny(Operation.WRITE, TOPIC, "billing.dead-letters"))
+        assert "billing.dead-letters" in await denied(node.call_grpc("Pull", pull))
+
+
 async def test_a_node_creates_and_reads_nothing_that_its_client_may_not() -> None:
     """The name of a group must not give access to the topics that are named after it."""
 
