@@ -362,7 +362,7 @@ class ReadRequest(_message.Message):
     stop_when_caught_up: _builtins.bool
     """Read only the records that exist when the call begins. The call ends successfully after caught_up."""
     text: _builtins.bool
-    """Use key_text and value_text instead of bytes."""
+    """Use key_text and value_text instead of bytes. Headers get value_text besides value."""
     max_response_bytes: _builtins.int
     """Maximum size of a response. 0: 4,000,000, which every client accepts by default; at least 8,192. A larger record
     ends the call with RESOURCE_EXHAUSTED and the record's position.
@@ -571,7 +571,7 @@ class Subscription(_message.Message):
     An outage of your database also uses up attempts: nack with a delay, or set this to 0.
     """
     text: _builtins.bool
-    """Use key_text and value_text instead of bytes."""
+    """Use key_text and value_text instead of bytes. Headers get value_text besides value."""
     show_assignments: _builtins.bool
     """Report the partitions of this stream in `assigned`."""
     dead_letter_expired: _builtins.bool
@@ -818,7 +818,7 @@ class PullRequest(_message.Message):
     ack_deadline_ms: _builtins.int
     """After this time without an acknowledgement the record is delivered to another consumer. 0: 30,000."""
     text: _builtins.bool
-    """Use key_text and value_text instead of bytes."""
+    """Use key_text and value_text instead of bytes. Headers get value_text besides value."""
     max_response_bytes: _builtins.int
     """Maximum size of a response. 0: 4,000,000, which every client accepts by default; at most 18,874,368. A larger
     record waits for a call that accepts it, and blocks only its own key. When no other records are left, the call

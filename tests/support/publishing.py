@@ -17,7 +17,7 @@ AGAIN = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 """A gRPC server that shuts down returns CANCELLED for calls that it has not started to handle."""
 
 
-def request(topic: str, *texts: str, key: str = "", name: str = "", **others: Any) -> Any:
+def request(topic: str, *texts: str, key: str | None = None, name: str = "", **others: Any) -> Any:
     """Return a request with a record for each text."""
     records = [log_pb2.Record(key_text=key, value_text=text) for text in texts]
     return pb.PublishRequest(topic=topic, records=records, request_id=name, **others)

@@ -50,7 +50,7 @@ class DeliveredRecord(NamedTuple):
     attempt: int
     ack_id: str
     size: int
-    """Its memory in bytes."""
+    """Its memory in bytes. Header values count twice, because a response may have them as bytes and as text."""
     alone: bool = False
     """Whether no other record may be in flight with it (`HandlerCall`)."""
 
@@ -164,6 +164,8 @@ class InFlightRecords:
         max_records, max_bytes = min(max_records, self._limit.free_records), min(max_bytes, self._limit.free_bytes)
         for (offset, attempt, _, alone), record in islice(self._begin_calls(), max_records):
             ack_id, size = format_ack_id(self.name, offset, attempt), size_of(record)
+            for _, value in record.headers:
+                size += len(value or b"")
             # This is what DeliveredRecord(...) does, in a third of the time.
             delivery = tuple.__new__(DeliveredRecord, (self.dispatcher.source, record, attempt, ack_id, size, alone))
             self._in_flight[ack_id] = delivery

@@ -35,7 +35,7 @@ int main(int, char** arguments) {
   Nodes nodes(arguments[1]);
   for (std::string line; std::getline(std::cin, line);) {
     Record record;
-    record.set_key_text(line.substr(0, line.find(' ')));
+    if (auto key = line.substr(0, line.find(' ')); !key.empty()) record.set_key_text(key);
     record.set_value_text(line);
     auto stored = Publish(nodes, arguments[2], record);
     std::cout << stored.partition() << " " << stored.offset() << " " << line << std::endl;

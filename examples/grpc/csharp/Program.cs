@@ -13,7 +13,8 @@ async Task Publish()
 {
     while (Console.ReadLine() is { } line)
     {
-        var records = new[] { new { keyText = line.Split(' ')[0], valueText = line } };
+        var key = line.Split(' ')[0];
+        var records = new[] { new { keyText = key == "" ? null : key, valueText = line } };
         // All attempts have the same id, which the cluster remembers for five minutes.
         var response = await nodes.Call("Publish", new { topic, records, requestId = Guid.NewGuid() });
         var stored = response["records"]![0]!;

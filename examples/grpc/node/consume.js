@@ -12,7 +12,7 @@ async function consume(client, topic) {
     for await (const { records } of stream) {
       clearTimeout(watchdog); // processing may take any time
       for (const { partition, record } of records) {
-        console.log(`${partition} ${record.offset} ${record.valueText}`);
+        console.log(`${partition} ${record.offset} ${record.valueText ?? ""}`);
       }
       if (records.length > 0) stream.write({ ack: records.map(({ ackId }) => ackId) });
       watchdog = startWatchdog();

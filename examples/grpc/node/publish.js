@@ -8,7 +8,8 @@ const publisher = new Publisher(new Nodes(addresses), topic);
 
 async function publishLine(line) {
   try {
-    const { partition, offset } = await publisher.publish({ keyText: line.split(" ")[0], valueText: line });
+    const record = { keyText: line.split(" ")[0] || undefined, valueText: line };
+    const { partition, offset } = await publisher.publish(record);
     console.log(`${partition} ${offset} ${line}`);
   } catch (error) {
     console.error(`not confirmed: ${line.slice(0, 40)}: ${error.message}`);

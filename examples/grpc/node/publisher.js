@@ -8,8 +8,10 @@ const MAX_BYTES = 1_000_000; // in a request; a topic's default max.message.byte
 
 // Returns what a node checks in a record. One invalid record fails its request, possibly after other partitions have
 // stored their records. So a request only has records that are all valid or all invalid.
-function validity({ timestampMs, key, keyText, value, valueText }) {
-  return [timestampMs, Boolean(key || keyText), Boolean(key && keyText), Boolean(value && valueText)].join();
+function validity({ timestampMs, key, keyText, value, valueText, headers }) {
+  const differs = (header) => header.value && header.valueText && !header.value.equals(Buffer.from(header.valueText));
+  const hasConflict = Boolean((key && keyText) || (value && valueText)) || headers.some(differs);
+  return [timestampMs, (key ?? keyText) !== undefined, hasConflict].join();
 }
 
 export class Publisher {

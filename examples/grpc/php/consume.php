@@ -11,7 +11,8 @@ $pull = [
 while (true) {
     foreach ($nodes->call("Pull", $pull)["records"] as $received) {
         ["partition" => $partition, "record" => $record, "ackId" => $ackId] = $received;
-        echo "$partition $record[offset] $record[valueText]\n";
+        $text = $record["valueText"] ?? "";
+        echo "$partition $record[offset] $text\n";
         $nodes->call("Acknowledge", ["group" => "billing", "ack" => [$ackId]]);
     }
 }

@@ -5,7 +5,8 @@ require __DIR__ . "/nodes.php";
 $nodes = new Nodes($argv[1]);
 while (($line = fgets(STDIN)) !== false) {
     $value = rtrim($line, "\r\n");
-    $record = ["keyText" => explode(" ", $value)[0], "valueText" => $value];
+    $key = explode(" ", $value)[0];
+    $record = ["keyText" => $key === "" ? null : $key, "valueText" => $value];
     // All attempts have the same id, which the cluster remembers for five minutes.
     $request = ["topic" => $argv[2], "records" => [$record], "requestId" => bin2hex(random_bytes(16))];
     [$stored] = $nodes->call("Publish", $request)["records"];

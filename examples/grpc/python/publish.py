@@ -24,5 +24,5 @@ def publish(nodes: Nodes, topic: str, record: Record) -> pb.PublishedRecord:
 nodes, topic = Nodes(sys.argv[1]), sys.argv[2]
 for line in sys.stdin:
     value = line.rstrip("\n")
-    stored = publish(nodes, topic, Record(key_text=value.split(" ")[0], value_text=value))
+    stored = publish(nodes, topic, Record(key_text=value.split(" ")[0] or None, value_text=value))
     print(stored.partition, stored.offset, value, flush=True)

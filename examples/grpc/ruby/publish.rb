@@ -16,6 +16,6 @@ end
 $stdout.sync = true
 nodes = Nodes.new(ARGV[0])
 $stdin.each_line(chomp: true) do |line|
-  stored = publish(nodes, ARGV[1], { key_text: line.partition(" ").first, value_text: line })
+  stored = publish(nodes, ARGV[1], { key_text: line[/\A[^ ]+/], value_text: line })
   puts "#{stored.partition} #{stored.offset} #{line}"
 end

@@ -14,7 +14,7 @@ async function consume(client: MessagingClient, topic: string): Promise<void> {
     for await (const { records } of client.consume(requests, { signal: stream.signal })) {
       clearTimeout(watchdog); // processing may take any time
       for (const { partition, record } of records) {
-        console.log(`${partition} ${record?.offset} ${record?.valueText}`);
+        console.log(`${partition} ${record?.offset} ${record?.valueText ?? ""}`);
       }
       if (records.length > 0) requests.write({ ack: records.map(({ ackId }) => ackId) });
       watchdog = startWatchdog();

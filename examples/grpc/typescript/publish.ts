@@ -4,7 +4,7 @@ import { createInterface } from "node:readline";
 import { Nodes } from "./nodes.js";
 
 // Stores a record once. All attempts have the same id, which the cluster remembers for five minutes.
-async function publish(nodes: Nodes, topic: string, record: { keyText: string; valueText: string }) {
+async function publish(nodes: Nodes, topic: string, record: { keyText?: string; valueText: string }) {
   const request = { topic, records: [record], requestId: randomUUID() };
   for (let attempt = 0; attempt < 100; attempt++) {
     try {
@@ -19,6 +19,7 @@ async function publish(nodes: Nodes, topic: string, record: { keyText: string; v
 const [addresses, topic] = process.argv.slice(2);
 const nodes = new Nodes(addresses);
 for await (const line of createInterface({ input: process.stdin })) {
-  const { partition, offset } = await publish(nodes, topic, { keyText: line.split(" ")[0], valueText: line });
+  const record = { keyText: line.split(" ")[0] || undefined, valueText: line };
+  const { partition, offset } = await publish(nodes, topic, record);
   console.log(`${partition} ${offset} ${line}`);
 }

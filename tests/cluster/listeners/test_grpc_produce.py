@@ -126,7 +126,7 @@ def test_keys_and_values_can_be_text() -> None:
     [found], _ = asyncio.run(packed(pb.PartitionProduce(topic="t", records=records)))
     assert not isinstance(found, OttlaError)
     kept = [(each.key, each.value) for each in decode_batches(found)]
-    assert kept == [(b"a", "ä".encode()), (b"", None)]
+    assert kept == [(b"a", "ä".encode()), (b"", b"")]
 
 
 @pytest.mark.parametrize("record", [pb.Record(key=b"a", key_text="a"), pb.Record(value=b"", value_text="a")])

@@ -41,7 +41,7 @@ class Cluster(SimCluster):
         )
         await self.broker(OTHER).admin.change(THIS_BROKER, CreateTopics(topics=(topic,)), 5.0)
 
-    async def publish(self, *values: str, partition: int = 0, node: int = OTHER, **fields: Any) -> None:
+    async def publish(self, *values: str | None, partition: int = 0, node: int = OTHER, **fields: Any) -> None:
         records = [Record(value_text=value, **fields) for value in values]
         await stub_of(self, node).Publish(pb.PublishRequest(topic=TOPIC, partition=partition, records=records))
 

@@ -200,7 +200,7 @@ async def test_after_compaction_a_conflict_may_hide_an_earlier_attempt(monkeypat
 async def test_a_cursor_before_a_removed_tombstone_is_too_old() -> None:
     async with running(configs=COMPACTED | {"delete.retention.ms": "0"}) as cluster:
         cursor = await cursor_of(cluster)
-        await cluster.publish("", key_text="12A")
+        await cluster.publish(None, key_text="12A")
         while not replica(cluster).log.purged_offset:
             await compact(cluster)
         assert (await book(cluster, cursor, "anna", "12A")).startswith(

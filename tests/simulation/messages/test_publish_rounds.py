@@ -45,7 +45,7 @@ async def test_an_invalid_a_forbidden_a_cancelled_and_a_repeated_request_leave_t
     listener = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
 
     async def publish(name: str, user: str = "anna") -> int | ErrorCode:
-        record = log_pb2.Record(key_text="" if name == "invalid" else name, value_text=name)
+        record = log_pb2.Record(key_text=None if name == "invalid" else name, value_text=name)
         request = pb.PublishRequest(topic=TOPIC, records=[record], request_id=name)
         try:
             return (await listener.publish(ANYBODY._replace(principal=f"User:{user}"), request, 5.0)).records[0].offset

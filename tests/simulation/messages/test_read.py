@@ -26,7 +26,7 @@ from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder, decode_records
 from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
-from ottla.v1.log_pb2 import Record
+from ottla.v1.log_pb2 import Header, Record
 from tests.cluster.security.authorization.secured import allow, deny
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.known_roles import ANY_NODE, FOLLOWER, LEADER, OTHER, running
@@ -118,6 +118,15 @@ async def test_tombstones_and_expired_records_are_read() -> None:
         await stub_of(cluster, OTHER).Publish(request)
         (received,) = (await snapshot(cluster, OTHER)).responses[-1].records
         assert (received.record.key_text, received.record.HasField("value")) == ("k", False)
+
+
+async def test_the_text_of_headers_counts_towards_the_size_of_a_response() -> None:
+    async with running() as cluster:
+        await cluster.publish(*"abcd", headers=[Header(key="id", value_text="x" * 3000)])
+        reader = await snapshot(cluster, OTHER, max_response_bytes=16_384)
+        headers = [each.record.headers[0] for response in reader.responses for each in response.records]
+        assert [header.value_text for header in headers] == ["x" * 3000] * 4
+        assert max(response.ByteSize() for response in reader.responses) <= 16_384
 
 
 @pytest.mark.parametrize("commit", [True, False])

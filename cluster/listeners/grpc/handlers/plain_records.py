@@ -185,19 +185,22 @@ def _is_small(batches: memoryview) -> bool:
     )
 
 
-def encoded_size(record: Record) -> int:
+def encoded_size(record: Record, *, text: bool = False) -> int:
     """Return an upper bound for the bytes that a record takes in a response."""
     size = RECORD_OVERHEAD + len(record.key or b"") + len(record.value or b"")
     for key, value in record.headers:
         # A character has at most four bytes.
         size += HEADER_OVERHEAD + (len(key) if key.isascii() else 4 * len(key)) + len(value or b"")
+        if text:
+            size += HEADER_OVERHEAD + len(value or b"")
     return size
 
 
 def put(message: pb.Record, record: Record, *, text: bool = False) -> None:
     """Write a record into a response. With `text`, keys and values become strings if they are valid UTF-8.
 
-    Empty ones stay bytes, because only those fields tell empty from null.
+    Empty ones stay bytes, and headers keep their bytes beside the text, because clients with the schema of 0.4.0 can
+    neither tell an empty text from null nor see a header's text.
     """
     message.offset = record.offset
     message.timestamp_ms = record.timestamp_ms
@@ -212,7 +215,7 @@ def put(message: pb.Record, record: Record, *, text: bool = False) -> None:
         else:
             message.value = record.value
     for key, value in record.headers:
-        message.headers.add(key=key, value=value)
+        message.headers.add(key=key, value=value, value_text=_text(value) if text and value is not None else None)
 
 
 def _text(data: bytes) -> str | None:

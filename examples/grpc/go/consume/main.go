@@ -37,7 +37,7 @@ func consume(ctx context.Context, client pb.MessagingServiceClient, topic string
 		watchdog.Stop() // processing may take any time
 		var ackIDs []string
 		for _, received := range response.Records {
-			fmt.Println(received.Partition, received.Record.Offset, received.Record.ValueText)
+			fmt.Println(received.Partition, received.Record.Offset, received.Record.GetValueText())
 			ackIDs = append(ackIDs, received.AckId)
 		}
 		if len(ackIDs) > 0 {

@@ -27,8 +27,11 @@ func publishInput(batching *publisher.Publisher, queued chan<- queuedLine) {
 	lines.Buffer(nil, math.MaxInt)
 	for lines.Scan() {
 		line := lines.Text()
-		key, _, _ := strings.Cut(line, " ")
-		queued <- queuedLine{line, batching.Publish(&pb.Record{KeyText: key, ValueText: line})}
+		record := &pb.Record{ValueText: &line}
+		if key, _, _ := strings.Cut(line, " "); key != "" {
+			record.KeyText = &key
+		}
+		queued <- queuedLine{line, batching.Publish(record)}
 	}
 	if err := lines.Err(); err != nil {
 		log.Fatal(err)

@@ -57,9 +57,14 @@ func (p *Publisher) Publish(record *pb.Record) <-chan Result {
 
 // validity holds what a node checks in a record. One invalid record fails its request, possibly after other partitions
 // have stored their records. So a request only has records that are all valid or all invalid.
-func validity(r *pb.Record) [4]any {
-	hasKey, hasKeyText := r.Key != nil, r.KeyText != ""
-	return [4]any{r.TimestampMs, hasKey || hasKeyText, hasKey && hasKeyText, r.Value != nil && r.ValueText != ""}
+func validity(r *pb.Record) [3]any {
+	hasConflict := r.Key != nil && r.GetKeyText() != "" || r.Value != nil && r.GetValueText() != ""
+	for _, h := range r.Headers {
+		if text := h.GetValueText(); text != "" && h.Value != nil && text != string(h.Value) {
+			hasConflict = true
+		}
+	}
+	return [3]any{r.TimestampMs, r.Key != nil || r.KeyText != nil, hasConflict}
 }
 
 func (p *Publisher) run(ctx context.Context, cluster *nodes.Nodes, topic string) {

@@ -49,7 +49,7 @@ func book(ctx context.Context, cluster *nodes.Nodes, seats *cache.Cache, topic, 
 		value := customer + " " + requestID
 		ownValues[value] = true
 		publish := &pb.PublishRequest{
-			Topic: topic, RequestId: requestID, Records: []*pb.Record{{KeyText: seat, ValueText: value}}}
+			Topic: topic, RequestId: requestID, Records: []*pb.Record{{KeyText: &seat, ValueText: &value}}}
 		if tryToPublish(ctx, cluster, &pb.PublishConditionalRequest{Publish: publish, Cursor: cursor}) {
 			return true
 		}

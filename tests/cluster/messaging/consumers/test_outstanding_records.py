@@ -30,7 +30,9 @@ PLENTY = 1 << 20
 
 
 @asynccontextmanager
-async def backlog(topics: str, limit: InFlightLimit, commits: Mock) -> AsyncIterator[OutstandingRecords]:
+async def backlog(
+    topics: str, limit: InFlightLimit, commits: Mock, fed: list[Record] = BACKLOG
+) -> AsyncIterator[OutstandingRecords]:
     """topics: one letter for each."""
     records = OutstandingRecords("1-c", limit, RecordMemory(PLENTY), commits, asyncio.Event(), {}, Mock())
     partitions = []
@@ -38,7 +40,7 @@ async def backlog(topics: str, limit: InFlightLimit, commits: Mock) -> AsyncIter
         source, settings = SourcePartition("g", topic, 0), DispatchSettings(Retry(), HandlerLimits(len(BACKLOG)))
         dispatcher = Dispatcher(source, settings, MemoryCluster(), Mock(), AsyncMock(), SdkClock())
         await dispatcher.claim((0, ""), "member", "", "")
-        dispatcher.feed(BACKLOG)
+        dispatcher.feed(fed)
         partitions.append(records.open_partition(dispatcher, Mock(advance=asyncio.Event().wait)))
         partitions[-1].wake()
     yield records
@@ -57,6 +59,12 @@ async def test_a_turn_ends_at_the_byte_limits_of_the_response_and_of_the_client(
     async with backlog("a", InFlightLimit(PLENTY, 7 * SIZE + 1), Mock()) as records:
         for offsets in ([0, 1, 2], [3, 4, 5], [6, 7], []):
             assert [delivery.record.offset for delivery in records.take_records(3 * SIZE, PLENTY)] == offsets
+
+
+async def test_a_response_has_room_for_header_values_as_bytes_and_as_text() -> None:
+    fed = [record._replace(headers=(("id", b"x" * 10_000),)) for record in BACKLOG]
+    async with backlog("a", InFlightLimit(PLENTY, PLENTY), Mock(), fed) as records:
+        assert len(records.take_records(50_000, PLENTY)) == 2
 
 
 async def test_only_the_id_of_the_delivery_in_flight_acknowledges_a_record() -> None:

@@ -207,7 +207,7 @@ class _ReadSession:
         records, partition = response.records, batches.partition
         for count, record in enumerate(batches.records):
             if self._keys is None or self._matches(record, partition, self._keys):
-                room_bytes -= plain_records.encoded_size(record) + RECORD_OVERHEAD
+                room_bytes -= plain_records.encoded_size(record, text=text) + RECORD_OVERHEAD
                 if room_bytes < 0 and records:
                     return count
                 plain_records.put(records.add(partition=partition).record, record, text=text)

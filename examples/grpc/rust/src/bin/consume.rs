@@ -26,7 +26,7 @@ async fn consume(client: &mut Client, topic: &str) -> Result<(), Status> {
         let mut ack = Vec::new();
         for received in response.records {
             let record = received.record.unwrap_or_default();
-            println!("{} {} {}", received.partition, record.offset, record.value_text);
+            println!("{} {} {}", received.partition, record.offset, record.value_text());
             ack.push(received.ack_id);
         }
         if !ack.is_empty() {

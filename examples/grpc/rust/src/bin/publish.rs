@@ -22,8 +22,8 @@ async fn main() -> Result<(), Error> {
     let mut nodes = Nodes::connect(&args[1])?;
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let key_text = line.split(' ').next().unwrap_or_default().into();
-        let record = Record { key_text, value_text: line.clone(), ..Default::default() };
+        let key_text = line.split(' ').next().filter(|word| !word.is_empty()).map(String::from);
+        let record = Record { key_text, value_text: Some(line.clone()), ..Default::default() };
         let stored = publish(&mut nodes, &args[2], record).await?;
         println!("{} {} {line}", stored.partition, stored.offset);
     }

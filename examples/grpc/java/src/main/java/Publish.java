@@ -9,7 +9,10 @@ class Publish {
     var allConfirmed = CompletableFuture.completedFuture(true);
     for (var lines = new Scanner(System.in); lines.hasNextLine(); ) {
       var line = lines.nextLine();
-      var record = Record.newBuilder().setKeyText(line.split(" ", 2)[0]).setValueText(line).build();
+      var builder = Record.newBuilder().setValueText(line);
+      var key = line.split(" ", 2)[0];
+      if (!key.isEmpty()) builder.setKeyText(key);
+      var record = builder.build();
       // The loop does not wait for the result, so that lines can share a request.
       var confirmed = publisher.publish(record).handle((stored, error) -> {
         if (error != null) System.err.printf("not confirmed: %.40s: %s%n", line, error.getMessage());

@@ -50,9 +50,13 @@ class Publisher {
    * stored their records. So a request only has records that are all valid or all invalid.
    */
   private static List<Object> validity(Record record) {
-    boolean hasKey = record.hasKey(), hasKeyText = !record.getKeyText().isEmpty();
-    boolean hasTwoValues = record.hasValue() && !record.getValueText().isEmpty();
-    return List.of(record.getTimestampMs(), hasKey || hasKeyText, hasKey && hasKeyText, hasTwoValues);
+    boolean hasConflict = record.hasKey() && !record.getKeyText().isEmpty();
+    hasConflict |= record.hasValue() && !record.getValueText().isEmpty();
+    for (var header : record.getHeadersList()) {
+      var text = header.getValueTextBytes();
+      hasConflict |= header.hasValue() && !text.isEmpty() && !text.equals(header.getValue());
+    }
+    return List.of(record.getTimestampMs(), record.hasKey() || record.hasKeyText(), hasConflict);
   }
 
   private List<Pending> takeBatch() throws InterruptedException {
