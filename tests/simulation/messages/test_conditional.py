@@ -33,7 +33,7 @@ pytestmark = pytest.mark.virtual_time
 COMPACTED = {"cleanup.policy": "compact", "segment.bytes": "200", "min.cleanable.dirty.ratio": "0"}
 
 
-async def book(cluster: SimCluster, cursor: str, name: str, *keys: str, node: int = OTHER, **fields: Any) -> str:
+async def book(cluster: SimCluster, cursor: str, name: str, *keys: str | None, node: int = OTHER, **fields: Any) -> str:
     """Send a request whose id and values are `name`, and return its first offset or its status."""
     records = [Record(key_text=key, value_text=name) for key in keys]
     publish = pb.PublishRequest(records=records, request_id=name, **{"topic": TOPIC, "partition": 0, **fields})
@@ -298,7 +298,7 @@ async def test_mistakes_are_named() -> None:
             (book(cluster, "12", "a", "12A"), "INVALID_ARGUMENT: the text of 2 characters"),
             (book(cluster, cursor, "", "12A"), "INVALID_ARGUMENT: publish has no request id"),
             (book(cluster, cursor, "a"), "INVALID_ARGUMENT: the request has no records"),
-            (book(cluster, cursor, "a", "12A", ""), "INVALID_ARGUMENT: records[1] has no key"),
+            (book(cluster, cursor, "a", "12A", None), "INVALID_ARGUMENT: records[1] has no key"),
             (
                 book(cluster, cursor, "a", "12A", delay_ms=1),
                 "INVALID_ARGUMENT: a conditional publish cannot be delayed",
