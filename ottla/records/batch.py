@@ -42,6 +42,7 @@ FLAGS_AT = 22
 """The position of the attributes' low byte, which has all of these bits."""
 
 _PREFIX = Struct(">qi")
+_PREFIX_AND_EPOCH = Struct(">qii")
 _FRAME = Struct(">qiibIhi")
 _EPOCH = Struct(">i")
 _EPOCH_AT = 12
@@ -162,17 +163,28 @@ def validate_batch(buffer: Buffer, position: int = 0) -> BatchHeader:
     return header
 
 
-def iter_headers(buffer: Buffer) -> Iterator[tuple[int, BatchHeader]]:
+def iter_headers(buffer: Buffer, position: int = 0) -> Iterator[tuple[int, BatchHeader]]:
     """Return (position, header) of the whole batches in a buffer, without checking CRCs; an incomplete last batch is
     omitted.
     """
-    position, end = 0, len(buffer)
+    end = len(buffer)
     while end - position >= HEADER_BYTES:
         header = parse_header(buffer, position)
         if position + header.size > end:
             return
         yield position, header
         position += header.size
+
+
+def iter_epoch_starts(buffer: Buffer) -> Iterator[tuple[int, int]]:
+    """Return (leader epoch, base offset) of the first batch of each epoch, without creating header objects."""
+    position, last, current, prefix = 0, len(buffer) - HEADER_BYTES, None, _PREFIX_AND_EPOCH.unpack_from
+    while position <= last:
+        base_offset, length, epoch = prefix(buffer, position)
+        if epoch != current or length < HEADER_BYTES - LENGTH_OVERHEAD:
+            current = parse_header(buffer, position).partition_leader_epoch
+            yield epoch, base_offset
+        position += length + LENGTH_OVERHEAD
 
 
 def iter_validated(buffer: Buffer) -> Iterator[tuple[int, BatchHeader]]:

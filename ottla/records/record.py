@@ -204,12 +204,6 @@ def unpacked(
     return decompress(codec(header.compression), packed, max_bytes=max_bytes)
 
 
-def may_have_key(data: bytes, key: bytes) -> bool:
-    """Return False if no uncompressed record in `data` has this key. This is far faster than decoding them."""
-    # A key follows its length. If a producer has padded that varint, its last byte is zero.
-    return varint(len(key))[-1:] + key in data or b"\0" + key in data
-
-
 def decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:
     """Decode uncompressed records. Raises InvalidRecordError while iterating.
 

@@ -4,10 +4,11 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from ottla.errors import ErrorCode, OttlaError
-from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers
+from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers, parse_header
 from ottla.records.buffer import Buffer
 from ottla.records.compression import MAGIC_BYTES, Compression, unpacks_to_more
-from ottla.records.record import UNREADABLE, keyed_records, may_have_key, unpacked
+from ottla.records.key_search import KeySearch
+from ottla.records.record import UNREADABLE, keyed_records, unpacked
 
 SCAN_RECORDS_MAX, SCAN_BYTES_MAX = 20_000, 16 << 20
 """These limit what one request can cost its leader. The bytes are counted after decompression."""
@@ -54,24 +55,48 @@ class KeyScan:
         """Whether records are missing in what was scanned. One of them may have been an earlier attempt."""
 
     def scan_batches(self, batches: Buffer) -> None:
-        """Continue with intact batches from `next_offset` on. Raises CursorTooOldError."""
-        for position, header in iter_headers(batches):
-            self.has_gaps |= header.base_offset > self.next_offset or header.records_count <= header.last_offset_delta
+        """Continue with whole, intact batches from `next_offset` on. Raises CursorTooOldError."""
+        search, position = KeySearch(batches, self._keys), 0
+        while self.match is None:
+            position = self._skip_batches(search, position)
+            if position == len(batches):
+                return
+            header = parse_header(batches, position)
+            self.has_gaps |= header.lacks_records_from(self.next_offset)
             if header.producer_id == self._producer_id:
                 self.match = EarlierAttempt(header.base_offset)
             else:
-                self.match = self._find_conflict(header, batches, position)
+                self.match = self._find_conflict(header, search, position)
             self.next_offset = header.next_offset
-            if self.match is not None:
-                return
+            position += header.size
 
-    def _find_conflict(self, header: BatchHeader, batches: Buffer, position: int) -> Conflict | None:
+    def require_within_limit(self, start_offset: int, end_offset: int) -> None:
+        """Raise CursorTooOldError if the scan would have too many records, given that these offsets all have one."""
+        if end_offset - max(start_offset, self._position) > SCAN_RECORDS_MAX:
+            raise self._too_long()
+
+    def _too_long(self) -> CursorTooOldError:
+        return CursorTooOldError(
+            f"{self._partition_name} has more than {SCAN_RECORDS_MAX:,} records or {SCAN_BYTES_MAX >> 20} MiB "
+            f"after the cursor's offset {self._position}"
+        )
+
+    def _skip_batches(self, search: KeySearch, position: int) -> int:
+        skipped = search.skip_batches(
+            position, SCAN_BYTES_MAX - self.scanned_bytes, self.next_offset, self._producer_id
+        )
+        self._scanned_records += skipped.records
+        self.scanned_bytes += skipped.end - position
+        self.has_gaps |= skipped.has_gaps
+        self.next_offset = skipped.next_offset
+        if self._scanned_records > SCAN_RECORDS_MAX:
+            raise self._too_long()
+        return skipped.end
+
+    def _find_conflict(self, header: BatchHeader, search: KeySearch, position: int) -> Conflict | None:
         self._scanned_records += max(header.records_count, 1)
         if self._scanned_records > SCAN_RECORDS_MAX or self.scanned_bytes > SCAN_BYTES_MAX:
-            raise CursorTooOldError(
-                f"{self._partition_name} has more than {SCAN_RECORDS_MAX:,} records or {SCAN_BYTES_MAX >> 20} MiB "
-                f"after the cursor's offset {self._position}"
-            )
+            raise self._too_long()
         if header.is_control:
             if self.has_gaps:
                 # They may have made another attempt of this request fail with ABORTED.
@@ -81,9 +106,9 @@ class KeyScan:
                 )
             return None
         try:
-            data = unpacked(header, batches, position)
+            data = unpacked(header, search.batches, position)
             self.scanned_bytes += HEADER_BYTES + len(data)
-            if len(self._keys) == 1 and not may_have_key(data, *self._keys):
+            if not search.may_have_key(data):
                 return None
             for offset, key, *_ in keyed_records(header, data):
                 if key is not None and key in self._keys and offset >= self._position:

@@ -8,8 +8,9 @@ from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.records.batch import BatchHeader, iter_headers, validate_batch
 from ottla.records.buffer import Buffer
 from ottla.records.compression import Compression
+from ottla.records.key_search import KeySearch
 from ottla.records.placeholders import placeholder
-from ottla.records.record import UNREADABLE, Record, decode_records, may_have_key, unpacked
+from ottla.records.record import UNREADABLE, Record, decode_records, unpacked
 
 MAX_RECORDS_PER_STEP = 500
 """Records per portion: two or three milliseconds on the event loop, including their processing."""
@@ -20,6 +21,7 @@ MAX_BYTES_PER_STEP = 1 << 20
 SCAN_STEP_DIVISOR = 10
 """A scan for a key takes smaller steps. No client slows it down by reading responses, so it runs in every iteration of
 the event loop, and a publish needs about twenty of them."""
+MAX_SKIPPED_BYTES_PER_STEP = 64 << 10
 
 
 class BatchUnpacker:
@@ -30,9 +32,11 @@ class BatchUnpacker:
 
         `partition_name` names the partition in messages, such as orders-0.
         """
-        self._keys = keys
-        self._batches = memoryview(batches)
+        self._search = None if keys is None else KeySearch(batches, keys)
+        self._batches = memoryview(batches if self._search is None else self._search.batches)
         self._headers = iter_headers(self._batches)
+        self._position = 0
+        """Of the next batch."""
         self._offset = offset
         self._partition_name = partition_name
         self._records: Iterator[Record] = iter(())
@@ -46,7 +50,7 @@ class BatchUnpacker:
         Raises CorruptBatchError for a wrong checksum.
         """
         records: list[Record] = []
-        divisor = 1 if self._keys is None else SCAN_STEP_DIVISOR
+        divisor = 1 if self._search is None else SCAN_STEP_DIVISOR
         opened, yield_budget, max_bytes = 0, YieldBudget(1 / divisor), self.unpacked_bytes + MAX_BYTES_PER_STEP
         max_records = MAX_RECORDS_PER_STEP // divisor
         while len(records) < max_records and not (records and opened >= MAX_BATCHES_PER_STEP):
@@ -58,14 +62,20 @@ class BatchUnpacker:
                 continue
             if records and self.unpacked_bytes >= max_bytes:
                 break
-            following = next(self._headers, None)
+            following = self._next_batch()
             if following is None:
                 # No budget counts the batches, and the reader may now pause for long.
-                self._batches, self._open_batch = memoryview(b""), None
+                self._batches, self._open_batch, self._search = memoryview(b""), None, None
                 break
             await self._open(*following)
             opened += 1
         return records
+
+    def _next_batch(self) -> tuple[int, BatchHeader] | None:
+        if self._search is not None:
+            skipped = self._search.skip_batches(self._position, MAX_SKIPPED_BYTES_PER_STEP)
+            self._headers = iter_headers(self._batches, skipped.end)
+        return next(self._headers, None)
 
     def _take_records(self, max_records: int) -> list[Record]:
         """Return records of the open batch, or none at its end."""
@@ -80,6 +90,7 @@ class BatchUnpacker:
         return records
 
     async def _open(self, position: int, header: BatchHeader) -> None:
+        self._position = position + header.size
         if header.is_control or header.last_offset < self._offset:
             return
         batch = self._batches[position : position + header.size]
@@ -89,7 +100,7 @@ class BatchUnpacker:
                 data = unpacked(header, batch)
             else:
                 data = await run_in_cpu_thread(unpacked, header, batch)
-            if self._keys is None or any(may_have_key(data, key) for key in self._keys):
+            if self._search is None or self._search.may_have_key(data):
                 self._records = decode_records(header, data)
                 self.unpacked_bytes += len(data)
         except UNREADABLE as error:

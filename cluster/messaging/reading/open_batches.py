@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from ottla.cluster.messaging.consumers.batch_unpacker import MAX_BATCHES_PER_STEP, BatchUnpacker
 from ottla.cluster.services.fetch import Fetched
-from ottla.records.batch import iter_headers
+from ottla.records.batch import iter_epoch_starts, iter_headers
 from ottla.records.compression import Compression
 from ottla.records.record import Record
 from ottla.storage.leader_epochs import LeaderEpochs
@@ -26,9 +26,7 @@ class OpenBatches:
         self.records: Sequence[Record] = ()
         """The decoded records that follow the cursor."""
         self.unpacker = BatchUnpacker(fetched.batches, offset, f"{fetched.topic}-{fetched.partition}", keys)
-        self.epochs = LeaderEpochs(
-            (header.partition_leader_epoch, header.base_offset) for _, header in iter_headers(fetched.batches)
-        )
+        self.epochs = LeaderEpochs(iter_epoch_starts(fetched.batches))
 
     async def decode_records(self) -> None:
         """Refill `records` if it is empty. It stays empty at the end. Raises CorruptBatchError."""
