@@ -17,6 +17,12 @@ These must never happen:
   conflict. An attempt before the conflict is found first, unless compaction has removed it. So after compaction, a
   conflict proves nothing, and the answer is FAILED_PRECONDITION. The answer is the same if compaction may have removed
   the conflict itself, as a tombstone or as a record of an aborted transaction.
+
+A short scan never waits for a long one. The requests of one message are decided in turn, so the sender puts only those
+with the same position together (a node of 0.4.0 does not). Each scan takes its first step at once. After that, the one
+with the least work left continues, until its sender is about to give up the attempt. The sender repeats only the
+requests whose callers still wait. A scan that stops early, for that or because the cursor is too far behind, appends
+nothing and never answers ABORTED.
 """
 
 import asyncio
@@ -39,6 +45,7 @@ from ottla.cluster.messaging.conditional.key_scan import (
     keys_of,
     takes_long,
 )
+from ottla.cluster.messaging.conditional.scan_turns import ScanTurns
 from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
@@ -64,6 +71,11 @@ from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import OffsetOutOfRangeError
 
 READ_BYTES = 64 << 10
+STEPS_PER_TURN = 8
+"""Reads of a scan in each of its turns. With fewer, it might never catch up with a busy partition."""
+BEGIN_SHARE, SCAN_SHARE = 0.5, 1.5
+"""The multiples of `timeout_ms` after which no further request begins, and after which a scan stops. The sender waits
+for twice that timeout."""
 KEY_SHOWN_BYTES = 100
 KEY_SENT_BYTES = 256
 """The status is a trailer, and gRPC's clients accept only 8 KiB of those."""
@@ -133,15 +145,16 @@ class ConditionalLeader:
         self._authorizer = authorizer
         self._quotas = quotas
         self._metadata_view = metadata_view
+        self._turns = ScanTurns()
 
     async def handle_rpc(self, sent: ConditionalBatches) -> CommittedBatches:
         """Decide the requests in turn, and then wait for the replicas once, so that they share a sync."""
         received_ns = perf_counter_ns()
-        async with self._publish.next_round() as appends:
+        async with self._publish.next_round() as note_appends:
             work = self._decide_in_turn(sent)
             decisions = await (work if self._quotas.is_empty else self._quotas.timed(sent.caller, work))
             commits = [decision.commit for decision in decisions]
-            appends += (commit for commit in commits if commit.appended_ns)
+            note_appends(appends := [commit for commit in commits if commit.appended_ns])
             await self._produce.wait_for_replicas(commits, sent.timeout_ms / 1000, self._produce.traffic)
         self._produce.slow_requests.note_answered(
             "PublishConditional", sent.caller, appends, received_ns, perf_counter_ns()
@@ -151,29 +164,29 @@ class ConditionalLeader:
     async def _decide_in_turn(self, sent: ConditionalBatches) -> list[_Decision]:
         """Stop at a retriable error, because the sender repeats all requests from there on."""
         loop, yield_budget, decisions = asyncio.get_running_loop(), YieldBudget(), list[_Decision]()
-        deadline_s = loop.time() + sent.timeout_ms / 2000
+        began_s, timeout_s = loop.time(), sent.timeout_ms / 1000
         for request in sent.requests:
+            if decisions:
+                await yield_budget.pause()
             try:
-                if decisions and loop.time() > deadline_s:
+                if decisions and loop.time() > began_s + BEGIN_SHARE * timeout_s:
                     raise PublishNotConfirmedError("its leader is busy with the conditions of other requests")
-                decision = await self._decide(sent, request, yield_budget)
+                decision = await self._decide(sent, request, began_s + SCAN_SHARE * timeout_s)
             except OttlaError as error:
                 decision = _Decision(Produced(sent.topic, sent.partition, error))
             decisions.append(decision)
             if decision.commit.error is not None and decision.commit.error.retriable:
                 break
-            await yield_budget.pause()
         return decisions
 
-    async def _decide(
-        self, sent: ConditionalBatches, request: ConditionalBatch, yield_budget: YieldBudget
-    ) -> _Decision:
+    async def _decide(self, sent: ConditionalBatches, request: ConditionalBatch, deadline_s: float) -> _Decision:
         caller, batches = sent.caller, PublishedBatches(sent.topic, sent.partition, request.batch)
         header = validate_batch(request.batch)
         keys = await _decode(partial(keys_of, header), request.batch)
         append = await self._produce.prepare_append(caller, batches)
         scan = KeyScan(f"{sent.topic}-{sent.partition}", request.position, header.producer_id, keys)
         leader_epoch = self._produce.partition(caller, batches).leader().leader_epoch
+        steps, yield_budget = 0, YieldBudget()
         while True:
             self._authorizer.authorize(caller, "Read", TOPIC, sent.topic)
             partition = self._produce.partition(caller, batches)
@@ -190,11 +203,18 @@ class ConditionalLeader:
             if scan.next_offset >= partition.log.log_end_offset:
                 require_original_partitions(self._metadata_view.image, sent.topic, request.known_partitions)
                 return _Decision(append())
+            scan.require_within_limit(partition.log.compacted_offset, partition.log.log_end_offset)
+            if steps and asyncio.get_running_loop().time() > deadline_s:
+                raise PublishNotConfirmedError("its leader has not reached the end of the log from this cursor in time")
             if scan.next_offset == request.position and (wait_s := self._quotas.consumer_wait_s(caller)):
                 raise ThrottlingQuotaExceededError(caller, CONSUMER_BYTE_RATE, wait_s)
             await self._scan_next_batches(caller, partition, scan)
-            if scan.next_offset < partition.log.log_end_offset:
+            if scan.match is None and scan.next_offset < partition.log.log_end_offset:
+                if steps % STEPS_PER_TURN == 0:
+                    await self._turns.wait(scan.bytes_until(partition.log.log_end_offset))
+                    yield_budget = YieldBudget()
                 await yield_budget.pause()
+            steps += 1
 
     async def _scan_next_batches(self, caller: Caller, partition: Partition, scan: KeyScan) -> None:
         """This suspends only for the disk and for large batches, so a scan catches up with a busy partition."""

@@ -64,7 +64,7 @@ class ConditionalPublishService:
             raise CursorTooOldError(reason, "get one from a Read that includes this partition")
         continuation = Continuation(cursor.topic_id, position.last_epoch)
         request = ConditionalBatch(batch, position.offset, continuation, self._known_partitions(topic) if by_key else 0)
-        destination = _PartitionLeader(self._leaders, caller, topic, partition)
+        destination = _PartitionLeader(self._leaders, caller, topic, partition, position.offset)
         return self._rounds.submit(destination, request, len(batch), max_wait_s)
 
 
@@ -75,6 +75,8 @@ class _PartitionLeader(NamedTuple):
     caller: Caller
     topic: str
     partition: int
+    position: int
+    """Only requests with equally long scans share their rounds, so that none waits for an older cursor."""
 
     @property
     def name(self) -> str:

@@ -75,6 +75,10 @@ class KeyScan:
         if end_offset - max(start_offset, self._position) > SCAN_RECORDS_MAX:
             raise self._too_long()
 
+    def bytes_until(self, end_offset: int) -> int:
+        """Estimate how much is left to scan, from the size of the records so far."""
+        return (end_offset - self.next_offset) * self.scanned_bytes // max(self.next_offset - self._position, 1)
+
     def _too_long(self) -> CursorTooOldError:
         return CursorTooOldError(
             f"{self._partition_name} has more than {SCAN_RECORDS_MAX:,} records or {SCAN_BYTES_MAX >> 20} MiB "

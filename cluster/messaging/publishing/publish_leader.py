@@ -7,7 +7,7 @@ that comes alone does not wait. Databases call this group commit.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from time import perf_counter_ns
@@ -108,8 +108,11 @@ class PublishLeader:
         return await self._commit_in_turn(sent, received_ns)
 
     @asynccontextmanager
-    async def next_round(self) -> AsyncIterator[list[Produced]]:
-        """Wait for the next round. The block appends to a partition, adds the results to the list, and awaits them."""
+    async def next_round(self) -> AsyncIterator[Callable[[list[Produced]], None]]:
+        """Wait for the next round. The block appends, passes the results to the function, and awaits their commit.
+
+        The time before that call, such as a scan, does not count as the time of a commit.
+        """
         loop = asyncio.get_running_loop()
         begun = self._round_begun = self._round_begun or asyncio.Event()
         if self._round_end is None:
@@ -117,7 +120,12 @@ class PublishLeader:
         await begun.wait()
         self._limit_round()
         round_number, began_s, appends = self._round, loop.time(), list[Produced]()
-        yield appends
+
+        def note_appends(results: list[Produced]) -> None:
+            nonlocal began_s, appends
+            began_s, appends = loop.time(), results
+
+        yield note_appends
         if any(append.error is None for append in appends):
             self._commit_s = loop.time() - began_s
         self._end_round(round_number)

@@ -9,6 +9,7 @@ import pytest
 
 from ottla.cluster.messaging.conditional import key_scan
 from ottla.cluster.messaging.conditional.conditional_leader import ConditionalLeader
+from ottla.cluster.messaging.conditional.scan_turns import ScanTurns
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
@@ -237,6 +238,67 @@ async def test_the_scan_is_bounded(limit: str, monkeypatch: pytest.MonkeyPatch) 
         await cluster.publish("commits the others")
         assert (await book(cluster, cursor, "anna", "12A")).startswith(f"FAILED_PRECONDITION: {TOPIC}-0 has more than")
         assert await book(cluster, await cursor_of(cluster), "anna", "12A") == "offset 121"
+
+
+async def test_a_distant_cursor_is_refused_without_a_scan_unless_its_request_is_stored(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(key_scan, "SCAN_RECORDS_MAX", 3)
+    async with running() as cluster:
+        cursor = await cursor_of(cluster)
+        await cluster.publish("a", "b", "c")
+        assert await book(cluster, cursor, "anna", "12A") == "offset 3"
+        with patch.object(key_scan.KeyScan, "scan_batches", side_effect=AssertionError):
+            assert (await book(cluster, cursor, "ben", "12B")).startswith("FAILED_PRECONDITION")
+            assert await book(cluster, cursor, "anna", "12A") == "offset 3"
+
+
+async def test_records_that_compaction_has_removed_do_not_make_a_cursor_distant(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(key_scan, "SCAN_RECORDS_MAX", 15)
+    async with running(configs=COMPACTED | {"segment.bytes": "1000"}) as cluster:
+        cursor = await cursor_of(cluster)
+        produce(cluster, batch_of(cluster, *["other"] * 40))
+        await compact(cluster)
+        assert (await book(cluster, cursor, "anna", "12A")).startswith("offset")
+
+
+@ANY_NODE
+async def test_a_short_scan_does_not_wait_for_a_long_one_whose_caller_then_leaves(node: int) -> None:
+    async with running() as cluster, asyncio.TaskGroup() as tasks:
+        old, steps, scan_batches = await cursor_of(cluster), list[int](), ConditionalLeader._scan_next_batches
+        for _ in range(40):
+            await cluster.publish("a" * 70_000)
+        fresh = await cursor_of(cluster)
+
+        async def scan_slowly(leader: ConditionalLeader, caller: Any, partition: Any, scan: key_scan.KeyScan) -> None:
+            steps.append(scan.next_offset)
+            await asyncio.sleep(0.1)
+            await scan_batches(leader, caller, partition, scan)
+
+        with patch.object(ConditionalLeader, "_scan_next_batches", scan_slowly):
+            long = tasks.create_task(book(cluster, old, "anna", "12A", node=node))
+            await until(lambda: bool(steps), 1, "the long scan")
+            assert await book(cluster, fresh, "ben", "12B", node=node) == "offset 40"
+            assert max(steps) < 3
+            long.cancel()
+            await asyncio.sleep(10)
+        assert max(steps) < 10
+
+
+async def test_the_scan_with_the_least_work_left_continues_first() -> None:
+    turns, order = ScanTurns(), list[int]()
+
+    async def scan(steps: int) -> None:
+        for left in range(steps, 0, -1):
+            await turns.wait(left)
+            order.append(steps)
+
+    cancelled = asyncio.create_task(turns.wait(0))
+    asyncio.get_running_loop().call_soon(cancelled.cancel)
+    await asyncio.gather(scan(4), scan(2), scan(3))
+    assert order == [2, 2, 3, 3, 3, 4, 4, 4, 4]
 
 
 async def test_a_batch_that_cannot_be_decoded_may_have_the_key() -> None:

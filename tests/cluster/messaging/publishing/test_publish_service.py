@@ -16,7 +16,7 @@ from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.services.produce import PartitionBatches, ProduceService
+from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.image import MetadataImage
@@ -219,7 +219,8 @@ async def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at
     assert (refusal.code, refusal.retriable) == (ErrorCode.REQUEST_TIMED_OUT, True)
 
 
-async def test_a_conditional_publish_that_times_out_does_not_lengthen_later_rounds() -> None:
+@pytest.mark.parametrize("scans_first", [False, True])
+async def test_a_conditional_publish_that_times_out_or_scans_does_not_lengthen_later_rounds(scans_first: bool) -> None:
     loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
     lead(stuck, 1)
     produce = ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock())
@@ -228,12 +229,16 @@ async def test_a_conditional_publish_that_times_out_does_not_lengthen_later_roun
     await leader.handle_rpc(sent("first"))
 
     async def publish_to_stuck_partition() -> None:
-        async with leader.next_round() as appends:
+        async with leader.next_round() as note_appends:
             append = await produce.prepare_append(ANYBODY, PartitionBatches("t", 1, batch(b"never")))
-            appends.append(append())
+            note_appends(appends := [append()])
             await produce.wait_for_replicas(appends, 10 * COMMIT_S)
 
     await publish_to_stuck_partition()
+    if scans_first:
+        async with leader.next_round() as note_appends:
+            await asyncio.sleep(10 * COMMIT_S)
+            note_appends([Produced("t", 0)])
     never = asyncio.create_task(publish_to_stuck_partition())
     await asyncio.sleep(COMMIT_S / 10)
     began_s = loop.time()
