@@ -18,6 +18,7 @@ KEYS_MAX = 10
 """Each key costs two passes over the bytes. With more keys, every batch is decoded instead."""
 
 _FIELDS = Struct(">qi4xbIhi16xq6xi")
+_NOT_PLAIN = COMPRESSION_MASK | CONTROL_BIT
 
 
 class Skipped(NamedTuple):
@@ -49,19 +50,19 @@ class KeySearch:
         It stops at each batch that the caller must look at: one that may have a key, or is compressed, damaged, a
         control batch, or from `producer_id`. This runs for every batch of a partition, so it creates no header objects.
         """
-        view, fields, checksum = memoryview(self.batches), _FIELDS.unpack_from, crc32c
+        batches, fields, checksum = self.batches, _FIELDS.unpack_from, crc32c
         limit, records, has_gaps = min(position + max_bytes, self._next_hit(position)), 0, False
         while position + HEADER_BYTES <= limit:
-            base, length, magic, crc, attributes, last_delta, producer, count = fields(view, position)
+            base, length, magic, crc, attributes, last_delta, producer, count = fields(batches, position)
             end = position + length + LENGTH_OVERHEAD
             if (
                 not position + HEADER_BYTES <= end <= limit
-                or attributes & (COMPRESSION_MASK | CONTROL_BIT)
+                or attributes & _NOT_PLAIN
                 or producer == producer_id
                 or magic != MAGIC
                 or count < 0
                 or last_delta < 0
-                or checksum(view[position + CRC_FROM : end]) != crc
+                or checksum(batches[position + CRC_FROM : end]) != crc
             ):
                 break
             if base > offset or count <= last_delta:
