@@ -25,6 +25,6 @@ def require_original_partitions(image: MetadataImage, topic: str, known_partitio
         # An uncommitted attempt from before the growth may be on a replica that becomes the leader.
         raise InvalidRequestError(
             f"{topic} has gained partitions ({found.original_partitions} at first, now {len(found.partitions)}), so a "
-            "key's records may lie in two of them: let all readers and writers of the key set the same `partition`, "
-            "or use a new topic. An earlier attempt may have been stored"
+            "key's records may lie in two of them: use a new topic, or let all readers and writers of the key name "
+            "the partition that has its earlier records. An earlier attempt may have been stored"
         )

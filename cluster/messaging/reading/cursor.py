@@ -75,7 +75,7 @@ FULL_COVERAGE = Coverage()
 
 def _not_covered(needed: str) -> InvalidRequestError:
     return InvalidRequestError(
-        f"this request needs {needed}, but the cursor is from a Read that was limited to other keys: read again "
+        f"this request needs {needed}, but the cursor is from a Read that was limited to some keys: read again "
         f"without the cursor, either with all keys that you need in `keys` or `key_texts` (up to {KEYS_MAX}), "
         "or without any"
     )

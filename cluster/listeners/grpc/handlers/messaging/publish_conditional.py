@@ -36,7 +36,8 @@ class GrpcPublishConditional:
             self._service.refuse_grown(first.topic)
             raise InvalidRequestError(
                 f"the keys belong to {len(others) + 1} partitions of {first.topic}, but a condition covers only one: "
-                "send a request for each key, or let all writers of these keys set the same `partition`"
+                "let all writers of these keys set the same `partition`, or send a request for each key if they need "
+                "not be stored together"
             )
         max_wait_s = self._publish.limit_wait(max_wait_of(time_left_s))
         result = await self._service.submit(
