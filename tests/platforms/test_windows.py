@@ -49,8 +49,9 @@ import importlib, pkgutil
 
 for package in "app cli client database dead_letters object_store payloads retries testing topic_files".split():
     for module in pkgutil.walk_packages(importlib.import_module(f"ottla.{package}").__path__, f"ottla.{package}."):
-        # Testcontainers would look for Docker, and the others run chaos tests.
-        if not module.name.startswith(("ottla.testing.container", "ottla.cli.chaos.")):
+        # Testcontainers would look for Docker, and the others start nodes.
+        starting = ("ottla.cli.chaos.", "ottla.cli.bench.failover", "ottla.cli.demo.run", "ottla.cli.demo.watch")
+        if not module.name.startswith(("ottla.testing.container", *starting)):
             importlib.import_module(module.name)
 """
 CLIENTS = """

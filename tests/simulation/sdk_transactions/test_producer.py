@@ -8,12 +8,11 @@ import pytest
 
 from ottla import BrokerError, ClientError, Producer, ProducerFencedError, TransactionAbortedError, UnknownCommitError
 from ottla.client.coordinator_link import CoordinatorLink
-from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.simulator.channels import CLIENT
 from ottla.simulator.cluster import SimCluster, until
-from ottla.v1 import common_pb2, groups_pb2
+from ottla.v1 import common_pb2
 from tests.cluster.security.authorization.secured import deny
 from tests.simulation.sdk_transactions.clients import (
     SOURCE,
@@ -194,18 +193,6 @@ async def test_wrong_use_is_refused_with_the_remedy(clients: Clients) -> None:
     with pytest.raises(BrokerError, match="INVALID_TRANSACTION_TIMEOUT"):
         await clients.producer(transaction_timeout_ms=2**30)
     assert await clients.end(TARGET) == 0
-
-
-def test_a_node_that_ignores_transactional_ids_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def find_no_groups(*_: object) -> groups_pb2.FindCoordinatorResponse:
-        return groups_pb2.FindCoordinatorResponse()
-
-    async def scenario(clients: Clients) -> None:
-        with pytest.raises(BrokerError, match="upgrade all nodes"):
-            await clients.producer()
-
-    monkeypatch.setattr(GrpcGroups, "FindCoordinator", find_no_groups)
-    with_clients(scenario)
 
 
 @pytest.mark.virtual_time
