@@ -35,10 +35,14 @@ if TYPE_CHECKING:
     from ottla.client.consumer import Consumer as Consumer
     from ottla.client.errors import AuthenticationError as AuthenticationError
     from ottla.client.errors import BrokerError as BrokerError
+    from ottla.client.errors import BufferFullError as BufferFullError
     from ottla.client.errors import ClaimCheckError as ClaimCheckError
     from ottla.client.errors import ClientError as ClientError
+    from ottla.client.errors import ClosedError as ClosedError
     from ottla.client.errors import DeliveryTimeoutError as DeliveryTimeoutError
+    from ottla.client.errors import ForkedError as ForkedError
     from ottla.client.errors import NoBrokerError as NoBrokerError
+    from ottla.client.errors import NoOffsetError as NoOffsetError
     from ottla.client.errors import ProducerFencedError as ProducerFencedError
     from ottla.client.errors import RecordTooLargeError as RecordTooLargeError
     from ottla.client.errors import TlsError as TlsError
@@ -76,10 +80,12 @@ _HOMES = {
     "ReplyError": "ottla.app.handlers.errors",
     "AuthenticationError": "ottla.client.errors",
     "BrokerError": "ottla.client.errors",
+    "BufferFullError": "ottla.client.errors",
     "ClaimCheckError": "ottla.client.errors",
     "ClientConfig": "ottla.client.security.client_config",
     "ClientConfigError": "ottla.client.security.client_settings",
     "ClientError": "ottla.client.errors",
+    "ClosedError": "ottla.client.errors",
     "Consumer": "ottla.client.consumer",
     "ConsumerRecord": "ottla.client.records",
     "DeadLetter": "ottla.app.handlers.errors",
@@ -92,8 +98,10 @@ _HOMES = {
     "Embedded": "ottla.embedded.cluster",
     "ErrorCode": "ottla.errors",
     "Exponential": "ottla.retries.core.policy",
+    "ForkedError": "ottla.client.errors",
     "Message": "ottla.app.handlers.message",
     "NoBrokerError": "ottla.client.errors",
+    "NoOffsetError": "ottla.client.errors",
     "OffsetAndMetadata": "ottla.client.records",
     "OffsetSpec": "ottla.client.offsets",
     "OttlaError": "ottla.errors",

@@ -313,32 +313,32 @@ class Consumer:
             raise self._view.errors.get(topic) or NoBrokerError(f"the metadata of topic {topic} is not available yet")
         return [TopicPartition(topic, index) for index in range(len(view.leaders))]
 
-    def seek(self, where: tuple[str, int], offset: Start) -> None:
+    def seek(self, partition: tuple[str, int], offset: Start) -> None:
         """Continue a partition at another position.
 
         Args:
-            where: An assigned partition, as (topic, number).
+            partition: An assigned partition, as (topic, number).
             offset: An offset, "earliest", "latest" or "committed".
         """
         if offset == "committed":
             self._require_group()
-        self._reader.seek(TopicPartition(*where), offset)
+        self._reader.seek(TopicPartition(*partition), offset)
 
-    def pause(self, where: tuple[str, int]) -> None:
+    def pause(self, partition: tuple[str, int]) -> None:
         """Return no records of a partition until `resume`.
 
         Args:
-            where: An assigned partition, as (topic, number).
+            partition: An assigned partition, as (topic, number).
         """
-        self._reader.pause(TopicPartition(*where))
+        self._reader.pause(TopicPartition(*partition))
 
-    def resume(self, where: tuple[str, int]) -> None:
+    def resume(self, partition: tuple[str, int]) -> None:
         """Continue a paused partition at its position.
 
         Args:
-            where: An assigned partition, as (topic, number).
+            partition: An assigned partition, as (topic, number).
         """
-        self._reader.resume(TopicPartition(*where))
+        self._reader.resume(TopicPartition(*partition))
 
     @property
     def paused(self) -> list[TopicPartition]:
@@ -350,22 +350,22 @@ class Consumer:
         """Return the assigned partitions."""
         return list(self._reader.positions)
 
-    def position(self, where: tuple[str, int]) -> int | None:
+    def position(self, partition: tuple[str, int]) -> int | None:
         """Return the offset of the next record of a partition, or None while it is not known yet.
 
         Args:
-            where: An assigned partition, as (topic, number).
+            partition: An assigned partition, as (topic, number).
         """
-        offset = self._reader.assigned(TopicPartition(*where)).next_offset
+        offset = self._reader.assigned(TopicPartition(*partition)).next_offset
         return offset if offset >= 0 else None
 
-    def lag(self, where: tuple[str, int]) -> int | None:
+    def lag(self, partition: tuple[str, int]) -> int | None:
         """Return the number of records up to the last known end, or None while that is not known yet.
 
         Args:
-            where: An assigned partition, as (topic, number).
+            partition: An assigned partition, as (topic, number).
         """
-        position = self._reader.assigned(TopicPartition(*where))
+        position = self._reader.assigned(TopicPartition(*partition))
         if position.next_offset < 0 or position.end_offset < 0:
             return None
         return max(position.end_offset - position.next_offset, 0)

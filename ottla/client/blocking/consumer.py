@@ -116,25 +116,25 @@ class Consumer:
 
     committed = blocking(AsyncConsumer.committed)
 
-    def seek(self, where: tuple[str, int], offset: Start) -> None:
+    def seek(self, partition: tuple[str, int], offset: Start) -> None:
         """Continue a partition at another offset."""
-        background.call(lambda: self._client.seek(where, offset))
+        background.call(lambda: self._client.seek(partition, offset))
 
-    def pause(self, where: tuple[str, int]) -> None:
+    def pause(self, partition: tuple[str, int]) -> None:
         """Return no records of a partition until `resume`."""
-        background.call(lambda: self._client.pause(where))
+        background.call(lambda: self._client.pause(partition))
 
-    def resume(self, where: tuple[str, int]) -> None:
+    def resume(self, partition: tuple[str, int]) -> None:
         """Resume a paused partition."""
-        background.call(lambda: self._client.resume(where))
+        background.call(lambda: self._client.resume(partition))
 
-    def position(self, where: tuple[str, int]) -> int | None:
+    def position(self, partition: tuple[str, int]) -> int | None:
         """Return the offset of the next record."""
-        return self._client.position(where)
+        return self._client.position(partition)
 
-    def lag(self, where: tuple[str, int]) -> int | None:
+    def lag(self, partition: tuple[str, int]) -> int | None:
         """Return the number of records between the position and the last known end."""
-        return self._client.lag(where)
+        return self._client.lag(partition)
 
     offsets = blocking(AsyncConsumer.offsets)
 
