@@ -63,6 +63,14 @@ def _jetstream(folder: Path) -> Iterator[Cluster]:
         yield Cluster(cluster.addresses, cluster.pids, lambda _: uuid.uuid4().hex, "nats", load, apis)
 
 
+def check_options(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
+    """Exit with an error if --runs, --scale or --write cannot be used as given."""
+    if options.runs < 1 or options.scale < 0.1:
+        parser.error("--runs must be at least 1, and --scale at least 0.1")
+    if options.write and not shutil.which("nats-server"):
+        parser.error("the page has rows for NATS JetStream: put `nats-server` on the PATH")
+
+
 def available_systems() -> list[Callable[[Path], AbstractContextManager[Cluster]]]:
     """Return a function for each installed system, which runs a cluster in a new folder."""
     if shutil.which("nats-server"):
@@ -171,10 +179,7 @@ def _parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     if unknown := set(options.loads) - set(READ_LOADS):
         parser.error(f"there is no load {', '.join(sorted(unknown))}: use {', '.join(READ_LOADS)}")
-    if options.runs < 1 or options.scale < 0.1:
-        parser.error("--runs must be at least 1, and --scale at least 0.1")
-    if options.write and not shutil.which("nats-server"):
-        parser.error("the page has rows for NATS JetStream: put `nats-server` on the PATH")
+    check_options(parser, options)
     return options
 
 

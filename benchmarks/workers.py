@@ -4,7 +4,6 @@ NATS JetStream takes part if `nats-server` is on the PATH. `--write` renews the 
 """
 
 import argparse
-import shutil
 import tempfile
 from collections import defaultdict
 from collections.abc import Mapping
@@ -14,7 +13,7 @@ from pathlib import Path
 from benchmarks.against import ROOT
 from benchmarks.compare import progress
 from benchmarks.publish import LOADS, build_callers, run_program
-from benchmarks.read import Cluster, available_systems, figures_table, filled_topic, replace_table
+from benchmarks.read import Cluster, available_systems, check_options, figures_table, filled_topic, replace_table
 
 PAGE = ROOT / "benchmarks/results/workers.md"
 BACKLOG, SECONDS = 50_000, 4
@@ -56,10 +55,7 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("--scale", type=float, default=1, help="a factor for the duration and the backlog")
     parser.add_argument("--write", action="store_true", help=f"replace the tables in {PAGE.name}")
     options = parser.parse_args()
-    if options.runs < 1 or options.scale < 0.1:
-        parser.error("--runs must be at least 1, and --scale at least 0.1")
-    if options.write and not shutil.which("nats-server"):
-        parser.error("the page has rows for NATS JetStream: put `nats-server` on the PATH")
+    check_options(parser, options)
     return options
 
 

@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from ottla.cluster.listeners.grpc import guards
+from ottla.cluster.settings.memory_shares import LARGEST_REQUEST_BYTES
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
 
@@ -30,7 +31,7 @@ SMALL = 256 << 10
 """The largest request of a method without long lists: enough for a few strings of the maximum length."""
 MEDIUM = 8 << 20
 """For lists of topics, partitions or ack ids, whose entries are short."""
-LARGE = 32 << 20
+LARGE = LARGEST_REQUEST_BYTES
 """For records, and for lists of long strings. Enough for a batch with its envelope and for several partitions."""
 STANDARD_REQUEST_BYTES_MAX = 32 << 10
 """For gRPC's own services, reflection and health, whose requests contain only a name."""

@@ -51,6 +51,7 @@ from ottla.cluster.messaging.consumers.partition_leader_client import PartitionL
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, PublishNotConfirmedError
+from ottla.cluster.messaging.reading.cursor import describe_key
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.replication.log_results import Appended
@@ -76,7 +77,6 @@ STEPS_PER_TURN = 8
 BEGIN_SHARE, SCAN_SHARE = 0.5, 1.5
 """The multiples of `timeout_ms` after which no further request begins, and after which a scan stops. The sender waits
 for twice that timeout."""
-KEY_SHOWN_BYTES = 100
 KEY_SENT_BYTES = 256
 """The status is a trailer, and gRPC's clients accept only 8 KiB of those."""
 
@@ -262,8 +262,7 @@ async def _repeated(partition: Partition, offset: int, header: BatchHeader, batc
 
 
 def _conflict(partition: Partition, position: int, conflict: Conflict, *, has_gaps: bool) -> _Decision:
-    key = conflict.key[:KEY_SHOWN_BYTES].decode(errors="backslashreplace")
-    written = f"the key {key!r} was written at offset {conflict.offset} of {partition.name}"
+    written = f"{describe_key(conflict.key)} was written at offset {conflict.offset} of {partition.name}"
     # A log that was copied from a compacted one has gaps beyond its own `compacted_offset`.
     if has_gaps or position < partition.log.compacted_offset:
         raise CursorTooOldError(f"{written}, and compaction has passed the cursor's offset {position}")

@@ -67,10 +67,15 @@ class Coverage(NamedTuple):
             return
         for key in keys:
             if zlib.crc32(key) not in self.key_hashes:
-                raise _not_covered(f"the key {key[:SHOWN_KEY_BYTES_MAX].decode(errors='backslashreplace')!r}")
+                raise _not_covered(describe_key(key))
 
 
 FULL_COVERAGE = Coverage()
+
+
+def describe_key(key: bytes) -> str:
+    """Return the words for a key in an error message. A long key is cut short."""
+    return f"the key {key[:SHOWN_KEY_BYTES_MAX].decode(errors='backslashreplace')!r}"
 
 
 def _not_covered(needed: str) -> InvalidRequestError:
