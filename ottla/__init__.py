@@ -59,6 +59,7 @@ if TYPE_CHECKING:
     from ottla.client.records import TopicPartition as TopicPartition
     from ottla.client.security.client_config import ClientConfig as ClientConfig
     from ottla.client.security.client_settings import ClientConfigError as ClientConfigError
+    from ottla.client.table.table import Table as Table
     from ottla.client.transactions.transaction import Transaction as Transaction
     from ottla.dead_letters.dead_letters import DeadLetters as DeadLetters
     from ottla.embedded.cluster import Embedded as Embedded
@@ -114,6 +115,7 @@ _HOMES = {
     "Retry": "ottla.retries.core.policy",
     "RetryLater": "ottla.app.handlers.errors",
     "RetryTopics": "ottla.retries.core.retry_topics",
+    "Table": "ottla.client.table.table",
     "TlsError": "ottla.client.errors",
     "TopicPartition": "ottla.client.records",
     "Transaction": "ottla.client.transactions.transaction",

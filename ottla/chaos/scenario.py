@@ -298,7 +298,7 @@ class ShareWorkload(_Section, frozen=True):
 class CounterWorkload(_Section, frozen=True):
     """Clients that increment the same counters with Read and PublishConditional."""
 
-    clients: Annotated[int, Meta(ge=1, le=100)] = 3
+    clients: Annotated[int, Meta(ge=1, le=100)] = 4
     keys: Annotated[int, Meta(ge=1, le=10_000)] = 3
     rate: Annotated[float, Meta(ge=0.05, le=1000)] = 5
     """The most increments per second that each client attempts, on average."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import random
 import re
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -272,7 +273,7 @@ class ClusterView:
         suspects: list[str] = []
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
-        addresses = deque([self.address_of(node_id)] if node_id is not None else self._best_addresses(loop.time()))
+        addresses = deque([self.address_of(node_id)] if node_id is not None else self._best_first(self.known_addresses))
         while addresses:
             address = addresses.popleft()
             try:
@@ -280,14 +281,14 @@ class ClusterView:
                 self.has_reached_node = True
                 if not getattr(reply, "stale", False):
                     return reply
-                self._failed_at[address] = loop.time()
+                self.note_failure(address)
                 stale = stale or reply
             except grpc.aio.AioRpcError as error:
                 if error.code() is grpc.StatusCode.UNAUTHENTICATED:
                     raise AuthenticationError(address, plain_reason(error)) from None
                 if error.code() not in UNREACHABLE:
                     raise
-                self._failed_at[address] = loop.time()
+                self.note_failure(address)
                 if pushback_s(error) and self._pushbacks.wait_s(address, loop.time()) < deadline_s - loop.time():
                     addresses.append(address)
                 if is_refusal(error):
@@ -320,11 +321,21 @@ class ClusterView:
         for channel in self._channels.values():
             await channel.close()
 
-    def _best_addresses(self, now_s: float) -> list[str]:
-        """Return all addresses, with recently failed nodes after the others, and overloaded ones last."""
+    def choose_address(self, rng: random.Random) -> str:
+        """Return the address for a call that any node can serve: a random one of those that have not failed."""
+        addresses = self.known_addresses
+        rng.shuffle(addresses)
+        return self._best_first(addresses)[0]
+
+    def note_failure(self, address: str) -> None:
+        """Prefer the other nodes from now on."""
+        self._failed_at[address] = asyncio.get_running_loop().time()
+
+    def _best_first(self, addresses: Sequence[str]) -> list[str]:
+        """Sort addresses, with recently failed nodes after the others, and overloaded ones last."""
+        now_s = asyncio.get_running_loop().time()
         return sorted(
-            self.known_addresses,
-            key=lambda address: (self._pushbacks.wait_s(address, now_s), self._failed_at.get(address, 0.0)),
+            addresses, key=lambda address: (self._pushbacks.wait_s(address, now_s), self._failed_at.get(address, 0.0))
         )
 
     def _apply_metadata(self, response: pb.GetMetadataResponse) -> None:

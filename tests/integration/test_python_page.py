@@ -24,6 +24,8 @@ def test_every_line_of_the_python_page_runs(cluster: LocalCluster, capsys: pytes
     blocks = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     assert addresses == 1
     assert len(blocks) > 5
+    (readme_block,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL)
+    blocks += [readme_block.replace("127.0.0.1:19091", cluster.bootstrap), 'assert owner == b"anna"']
 
     async def run() -> None:
         names: dict[str, Any] = {}

@@ -5,7 +5,7 @@ condition that nobody else has.
 import asyncio
 import itertools
 import random
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import aclosing, suppress
 
 import grpc.aio
@@ -19,8 +19,9 @@ from ottla.chaos.history import ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget
-from ottla.client.errors import ClientError
-from ottla.common.concurrency import wait_for_futures
+from ottla.client.errors import ClientError, DeliveryTimeoutError, NoBrokerError, UnknownOutcomeError
+from ottla.client.table.table import Table
+from ottla.common.concurrency import run_to_their_ends, wait_for_futures
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 
@@ -29,6 +30,7 @@ STALE_CHANCE = 0.2
 """How often a client decides without catching up."""
 REPEAT_CHANCE = 0.2
 """How often it sends a request again later, as if the answer had been lost."""
+TABLE_TIMEOUT_S = 10.0
 
 
 class CounterClient(ReadClient):
@@ -50,8 +52,7 @@ class CounterClient(ReadClient):
         async with aclosing(self.read_responses(request)) as responses:
             async for response in responses:
                 for received in response.records:
-                    value, request_id = received.record.value_text.split()
-                    increment = Increment(received.record.key_text, int(value), request_id)
+                    increment = Increment.parse(received.record.key_text, received.record.value_text)
                     self._values[increment.key] = increment.value
                     self.records.add(((received.partition, received.record.offset), increment))
                 self._cursor = response.cursor
@@ -64,7 +65,7 @@ class CounterClient(ReadClient):
 
     async def publish(self, increment: Increment, cursor: str) -> bool:
         """Send a request once, and return whether it is stored. Raises ClientError if that is unknown."""
-        record = Record(key_text=increment.key, value_text=f"{increment.value} {increment.request_id}")
+        record = Record(key_text=increment.key, value_text=increment.text)
         publish = pb.PublishRequest(topic=self._setup.topic, records=[record], request_id=increment.request_id)
         request = pb.PublishConditionalRequest(publish=publish, cursor=cursor)
         async with self._node() as stub:
@@ -99,15 +100,15 @@ class CounterClients:
         """Create the topic. Raises ClientError, and ChaosError for a cluster without gRPC."""
         if not self._target.grpc:
             raise ChaosError(f"[counters] needs Ottla's gRPC API, which {self._target.description} lacks: remove it")
-        await self._target.admin.create_topic(
-            self.topic, PARTITIONS, replicas, {**config, **self._workload.topic_config}
-        )
+        config = {**config, "retention.ms": "-1", **self._workload.topic_config}
+        await self._target.admin.create_topic(self.topic, PARTITIONS, replicas, config)
 
     def start_counters(self, tasks: asyncio.TaskGroup) -> None:
-        """Start the clients. Every third one reads and increments only one counter."""
+        """Start the clients. Of every four, one reads and increments only one counter, and one uses the SDK's table."""
         for number in range(self._workload.clients):
-            only_key = self._keys[number % len(self._keys)] if number % 3 == 2 else ""
-            self._tasks.append(tasks.create_task(self._run_client(f"client{number}", only_key)))
+            name, only_key = f"client{number}", self._keys[number % len(self._keys)] if number % 4 == 2 else ""
+            client = self._run_table(name) if number % 4 == 3 else self._run_client(name, only_key)
+            self._tasks.append(tasks.create_task(client))
 
     async def finish_counters(self, timeout_s: float) -> None:
         """Stop the clients, increment a counter once more, and check the log."""
@@ -169,3 +170,43 @@ class CounterClients:
         finally:
             self._increments.read |= client.records
             await client.disconnect()
+
+    async def _run_table(self, name: str) -> None:
+        rng = random.Random(f"{self._seed} increments {name}")
+        request_ids = (f"{name}-{number}" for number in itertools.count())
+        while not self._stop.is_set():
+            try:
+                async with Table(self.topic, self._target.grpc, timeout_s=TABLE_TIMEOUT_S) as table:
+                    while not self._stop.is_set():
+                        keys = rng.choices(self._keys, k=rng.randint(1, 3))
+                        await run_to_their_ends(self._increment(table, key, request_ids) for key in keys)
+                        await asyncio.sleep(rng.uniform(0, 4 / self._workload.rate))
+            except NoBrokerError:
+                continue  # A fault has kept the table from catching up at its start.
+            except ClientError as error:
+                text = f"the table of {name} has failed for good: {error}"
+                self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
+                return
+
+    async def _increment(self, table: Table, key: str, request_ids: Iterator[str]) -> None:
+        results: list[Increment] = []
+
+        def increment(old_value: bytes | None) -> bytes:
+            count = 0
+            if old_value is not None:
+                self._increments.shown.add(shown := Increment.parse(key, old_value.decode()))
+                count = shown.value
+            results.append(Increment(key, count + 1, next(request_ids)))
+            return results[-1].text.encode()
+
+        try:
+            await table.update(key.encode(), increment)
+            self._increments.shown.add(stored := results.pop())
+            if Increment.parse(key, table.get(key.encode(), b"0 none").decode()).value < stored.value:
+                text = f"a table does not show request {stored.request_id}, although its update has returned"
+                self._recorder.record(ViolationObserved(self._recorder.now(), "lost-update", text))
+        except UnknownOutcomeError:
+            results.pop()
+        except DeliveryTimeoutError:
+            pass  # Nothing is stored, which the check of `aborted` verifies.
+        self._increments.aborted.update(results)

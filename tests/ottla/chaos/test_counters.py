@@ -33,6 +33,11 @@ def test_counters_lose_no_update_through_a_failover() -> None:
         (Increments(acknowledged={ONE}), {TWO}, False, "the log lacks it"),
         (Increments(read={ONE}), {TWO}, True, ""),
         (Increments(acknowledged={TWO}), {ONE}, True, "the log lacks it"),
+        (Increments(shown={ONE[1]}), {TWO}, True, ""),
+        (Increments(shown={ONE[1]}), {TWO}, False, "the log lacks it"),
+        (Increments(shown={TWO[1]}), {ONE}, True, "the log lacks it"),
+        (Increments(shown={ONE[1], Increment("a", 1, "other")}), {TWO}, True, "from 1 to 1"),
+        (Increments(shown={ONE[1]}, aborted={ONE[1]}), {TWO}, True, "although it was ABORTED"),
     ],
 )
 def test_the_check(increments: Increments, log: Records, is_compacted: bool, problem: str) -> None:

@@ -34,6 +34,7 @@ REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_next_command"
 
 STATES = "tests/ottla/cli/test_recommended_states.py"
 MISSING_TOPIC = f"{STATES}::test_a_missing_topic_can_be_created"
+TABLE_TOPIC = f"{STATES}::test_a_topic_can_be_made_fit_for_a_table"
 HANGING_NODE = f"{STATES}::test_a_node_that_does_not_stop_can_be_killed_and_started"
 
 COMMANDS = {
@@ -84,6 +85,15 @@ COMMANDS = {
     # Topics.
     "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),
     "ottla topics create %s": Recommended("ottla topics create orders", MISSING_TOPIC),
+    "ottla topics create {} --config cleanup.policy=compact": Recommended(
+        "ottla topics create seats --config cleanup.policy=compact", TABLE_TOPIC
+    ),
+    "ottla topics alter %s --config cleanup.policy=compact": Recommended(
+        "ottla topics alter seats --config cleanup.policy=compact", TABLE_TOPIC
+    ),
+    "ottla topics alter {} --config delete.retention.ms=86400000": Recommended(
+        "ottla topics alter seats --config delete.retention.ms=86400000", TABLE_TOPIC
+    ),
     "ottla consume {}": Recommended("ottla consume orders"),
     "ottla topics list": Recommended("ottla topics list"),
     "ottla topics alter {} --partitions {}": Recommended(

@@ -58,6 +58,24 @@ def test_a_record_that_is_too_long_names_the_limit_that_takes_it(
         producer.send_and_wait(topic, bytes(3000), key=key)
 
 
+def test_a_topic_can_be_made_fit_for_a_table(
+    ottla: Ottla, cluster: LocalCluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    def complaint() -> str:
+        caplog.clear()
+        try:
+            with sync.Table("seats", cluster.bootstrap):
+                return caplog.text
+        except ClientError as error:
+            return str(error)
+
+    for change in ("", "cleanup.policy=delete", "delete.retention.ms=100"):
+        if change:
+            ottla(f"topics alter seats --config {change}")
+        assert len(follow(ottla, complaint())) == 1
+        assert "`" not in complaint()
+
+
 def test_a_topic_can_be_given_the_partitions_that_stray_logs_need(ottla: Ottla, cluster: LocalCluster) -> None:
     ottla("topics create narrow --partitions 1")
 

@@ -62,16 +62,16 @@ def met(bootstrap: str | None) -> list[str]:
     """Return the addresses that a view tries after it has received metadata of a cluster at 127.0.0.1:9090."""
     view = ClusterView(bootstrap)
     view._apply_metadata(pb.GetMetadataResponse(brokers=[pb.Broker(node_id=1, host="127.0.0.1", port=9090)]))
-    return view._best_addresses(0.0)
+    return view.known_addresses
 
 
 def test_the_default_is_the_first_local_cluster_that_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     """The view then stays with that cluster, because the other default addresses may belong to another one."""
     monkeypatch.delenv("OTTLA_BOOTSTRAP", raising=False)
-    assert ClusterView(None)._best_addresses(0.0) == DEFAULT_BOOTSTRAP.split(",")
+    assert ClusterView(None).known_addresses == DEFAULT_BOOTSTRAP.split(",")
     assert met(None) == met(DEFAULT_BOOTSTRAP) == ["127.0.0.1:9090"]
     monkeypatch.setenv("OTTLA_BOOTSTRAP", "a:1,b:2")
-    assert ClusterView(None)._best_addresses(0.0) == ["a:1", "b:2"]
+    assert ClusterView(None).known_addresses == ["a:1", "b:2"]
     assert met(None) == ["127.0.0.1:9090", "a:1", "b:2"]
 
 

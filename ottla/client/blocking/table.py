@@ -1,0 +1,64 @@
+"""The blocking version of `ottla.Table`."""
+
+from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
+from types import TracebackType
+from typing import Self
+
+from ottla.client.blocking.background_loop import background, call_in_loop
+from ottla.client.blocking.method import blocking
+from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.client.table.table import Table as AsyncTable
+
+
+class Table(Mapping[bytes, bytes]):
+    """`ottla.Table` with blocking methods. Reading it never waits.
+
+    The function of an `update` runs in the thread that all blocking clients share. It may read the table, but must be
+    quick, and cannot call their blocking methods.
+    """
+
+    def __init__(self, topic: str, bootstrap: BootstrapOrConfig = None, *, timeout_s: float = 60) -> None:
+        self._client = background.run_blocking(call_in_loop(lambda: AsyncTable(topic, bootstrap, timeout_s=timeout_s)))
+
+    def start(self) -> Self:
+        """Read the topic, and return when the table has caught up."""
+        background.run_blocking(self._client.start())
+        return self
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.stop()
+
+    stop = blocking(AsyncTable.stop)
+    refresh = blocking(AsyncTable.refresh)
+    update = blocking(AsyncTable.update)
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the table has lost its connection, and has not caught up since. It keeps its old values meanwhile."""
+        return self._client.is_stale
+
+    def __getitem__(self, key: bytes) -> bytes:
+        return self._client[key]
+
+    def __len__(self) -> int:
+        return len(self._client)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._client)
+
+    def keys(self) -> KeysView[bytes]:
+        """Return the keys at this moment."""
+        return self._client.keys()
+
+    def values(self) -> ValuesView[bytes]:
+        """Return the values at this moment."""
+        return self._client.values()
+
+    def items(self) -> ItemsView[bytes, bytes]:
+        """Return the keys and values at this moment."""
+        return self._client.items()

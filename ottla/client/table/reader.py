@@ -1,0 +1,248 @@
+"""Keeps the values of a table current with Read, through failures of nodes.
+
+One call of Read is open at a time, and each continues at the cursor of the one before. Only a call's `caught_up` proves
+that the values are current, as of the start of that call. So a refresh begins a new call, and so does the reader itself
+after half of `delete.retention.ms`.
+
+If the cursor is out of range, or compaction may have removed a tombstone that was not read, the reader fills a new
+state from the beginning of the topic. A state must never be visible before it has caught up.
+"""
+
+import asyncio
+import logging
+import random
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import grpc
+import grpc.aio
+
+from ottla.client.channels import MAX_MESSAGE_BYTES
+from ottla.client.cluster_view import ClusterView
+from ottla.client.errors import (
+    DENIALS,
+    UNREACHABLE,
+    AuthenticationError,
+    BrokerError,
+    ClientError,
+    NoBrokerError,
+    RecordTooLargeError,
+    is_refusal,
+    plain_reason,
+    raise_error,
+)
+from ottla.client.table.state import Retention, TableState
+from ottla.common.clock import wall_ms
+from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
+from ottla.errors import ErrorCode
+from ottla.v1 import admin_pb2, common_pb2
+from ottla.v1 import messaging_pb2 as pb
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
+
+log = logging.getLogger("ottla")
+
+MAX_PARTITIONS = 200
+"""The limit of one call of Read."""
+KEEPALIVE_MS, SILENCE_S = 1000, 3.0
+"""The node responds every second, so three seconds of silence mean that it hangs."""
+RETRY_S, MAX_BACKOFF_S = 0.25, 5.0
+OUT_OF_RANGE = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.POSITION_OUT_OF_RANGE, ErrorCode.INCONSISTENT_TOPIC_ID)
+
+
+class TableReader:
+    """Owns the state of a table."""
+
+    def __init__(self, view: ClusterView, topic: str, rng: random.Random) -> None:
+        self._view = view
+        self._topic = topic
+        self._rng = rng
+        self.state = TableState(wall_ms())
+        """The visible state."""
+        self._filling = self.state
+        """The state that receives the records. During a rebuild, it is not the visible one."""
+        self.problem: Exception | None = NoBrokerError("no node has responded yet")
+        """Why the values may be stale; None while they are current."""
+        self._permanent_error: BaseException | None = None
+        self._retention = Retention()
+        self._has_warned = False
+        self._backoff_s = 0.0
+        self._calls = 0
+        self._caught_up_call = 0
+        """The number of the last call that has caught up."""
+        self._is_refresh_wanted = False
+        self._changed = asyncio.Event()
+
+    def check(self) -> None:
+        """Raise the error that has ended the table, if any. Any thread may call this."""
+        if self._permanent_error is not None:
+            # Otherwise each use would lengthen the traceback.
+            raise self._permanent_error.with_traceback(None)
+
+    def end(self, error: BaseException) -> None:
+        """Make every wait and every later use raise `error`."""
+        self._permanent_error = error
+        self.problem = ClientError(str(error))
+        self._notify()
+
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Wait until a condition on the state holds. Raises the errors of `check`."""
+        self.check()
+        while not condition():
+            await self._changed.wait()
+            self.check()
+
+    async def refresh(self) -> None:
+        """Wait until a call that begins after this moment has caught up. Concurrent refreshes share that call."""
+        earlier_calls, self._is_refresh_wanted = self._calls, True
+        self._notify()
+        await self.wait_until(lambda: self._caught_up_call > earlier_calls)
+
+    async def follow_topic(self) -> None:
+        """Read until cancelled, or raise a permanent error."""
+        while True:
+            try:
+                if self.problem is not None:
+                    await self._find_nodes()
+                self._calls, self._is_refresh_wanted = self._calls + 1, False
+                await run_until_first_ends(self._read(), self._wait_for_next_call())
+            except ClientError as error:
+                if error.code in OUT_OF_RANGE:
+                    self._rebuild(str(error))
+                elif error.retriable:
+                    self.problem = error
+                else:
+                    raise self._explain(error) from None
+                # The random part keeps many instances from calling together again and again.
+                await asyncio.sleep(RETRY_S + self._rng.uniform(0, self._backoff_s))
+                self._backoff_s = min(2 * self._backoff_s + RETRY_S, MAX_BACKOFF_S)
+
+    def _notify(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
+    def _rebuild(self, reason: str) -> None:
+        log.warning("the table %s is read again from the beginning: %s", self._topic, reason)
+        self._filling = TableState(wall_ms())
+        self.problem = ClientError(f"it is being read again from the beginning: {reason}")
+
+    def _explain(self, error: ClientError) -> ClientError:
+        if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION or self._caught_up_call:
+            return error
+        message = (
+            f"the topic {self._topic} does not exist: create it with "
+            f"`ottla topics create {self._topic} --config cleanup.policy=compact`"
+        )
+        return BrokerError(common_pb2.Error(code=common_pb2.ERROR_CODE_UNKNOWN_TOPIC_OR_PARTITION, message=message))
+
+    async def _find_nodes(self) -> None:
+        try:
+            await self._view.refresh([self._topic])
+        except grpc.aio.AioRpcError as error:
+            raise error_of_call("a node", error) from None
+        topic = self._view.topics.get(self._topic)
+        if topic is not None and len(topic.leaders) > MAX_PARTITIONS:
+            raise ClientError(
+                f"{self._topic} has {len(topic.leaders)} partitions, but a table reads at most {MAX_PARTITIONS}: "
+                "use a topic with fewer"
+            )
+
+    async def _describe_retention(self) -> None:
+        resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name=self._topic)
+        request = admin_pb2.DescribeConfigsRequest(resources=[resource])
+        (described,) = (
+            await self._view.call(lambda stub, timeout: stub.DescribeConfigs(request, timeout=timeout))
+        ).resources
+        if described.error.code in DENIALS:
+            return
+        if described.error.code == common_pb2.ERROR_CODE_UNKNOWN_TOPIC_OR_PARTITION:
+            raise NoBrokerError(f"a node does not know the topic {self._topic} yet")
+        raise_error(described)
+        self._retention = Retention.of(self._topic, {entry.name: entry.value for entry in described.entries})
+        if self._retention.deleting_settings and not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "the table %s loses each key whose latest record is deleted by %s: to keep them, run "
+                "`ottla topics alter %s --config cleanup.policy=compact`",
+                self._topic,
+                " or ".join(self._retention.deleting_settings),
+                self._topic,
+            )
+
+    async def _wait_for_next_call(self) -> None:
+        # A call is never ended before it has caught up. Otherwise frequent refreshes would keep each other waiting.
+        await self.wait_until(lambda: self._caught_up_call == self._calls)
+        due_ms = self.state.synced_ms + self._retention.delete_retention_ms / 2
+        with suppress(TimeoutError):
+            async with asyncio.timeout((due_ms - wall_ms()) / 1000):
+                await self.wait_until(lambda: self._is_refresh_wanted)
+
+    async def _read(self) -> None:
+        """Apply the responses of one call. Returns if a new call should begin at once. Raises ClientError."""
+        address, began_ms, has_responded = self._view.choose_address(self._rng), wall_ms(), False
+        if not self._filling.cursor:
+            self._filling.synced_ms = began_ms
+        request = pb.ReadRequest(
+            topic=self._topic,
+            cursor=self._filling.cursor,
+            keepalive_ms=KEEPALIVE_MS,
+            max_response_bytes=MAX_MESSAGE_BYTES,
+        )
+        stub: Any = MessagingServiceStub(self._view.channel(address))
+        stream = stub.Read(request)
+        try:
+            while True:
+                response = await _next_response(stream, address)
+                if not has_responded and self.problem is not None:
+                    # Only now is it certain that the topic exists. Its settings may have changed during an outage.
+                    await self._describe_retention()
+                has_responded, self._backoff_s = True, 0.0
+                if wall_ms() - self._filling.synced_ms > (limit_ms := self._retention.delete_retention_ms):
+                    self._rebuild(f"it has not caught up within the topic's delete.retention.ms={limit_ms}")
+                    return
+                self._apply(response, began_ms)
+        except (grpc.aio.AioRpcError, NoBrokerError) as cause:
+            self._view.note_failure(address)
+            error = cause if isinstance(cause, NoBrokerError) else error_of_call(address, cause)
+            # A node ends a stream when its token expires, and the configuration may have a new token by now.
+            if not (has_responded and isinstance(error, AuthenticationError)):
+                raise error from None
+        finally:
+            stream.cancel()
+
+    def _apply(self, response: pb.ReadResponse, began_ms: int) -> None:
+        self._filling.apply(self._topic, response)
+        if response.caught_up:
+            self._filling.synced_ms = began_ms
+            self.state, self.problem, self._caught_up_call = self._filling, None, self._calls
+        elif isinstance(self.problem, NoBrokerError):
+            self.problem = ClientError("it is still catching up, or waits for an open transaction")
+        self._notify()
+
+
+async def _next_response(stream: Any, address: str) -> pb.ReadResponse:
+    """Raises AioRpcError, and NoBrokerError if the stream hangs or ends."""
+    try:
+        async with asyncio.timeout(SILENCE_S):
+            response = await stream.read()
+    except TimeoutError:
+        raise NoBrokerError(f"{address} has not responded for {SILENCE_S:g} s") from None
+    except asyncio.CancelledError:
+        if cancelled_by_us():
+            raise
+        response = None
+    if not isinstance(response, pb.ReadResponse):
+        raise NoBrokerError(f"{address} has ended the stream")
+    return response
+
+
+def error_of_call(address: str, error: grpc.aio.AioRpcError) -> ClientError:
+    """Return the SDK's error for a failed call. It is `retriable` unless a node has refused the request for good."""
+    if error.code() is grpc.StatusCode.UNAUTHENTICATED:
+        return AuthenticationError(address, plain_reason(error))
+    if error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in (error.details() or ""):
+        return RecordTooLargeError(f"the record is too large for gRPC, so use a smaller value: {error.details()}")
+    is_answer = is_refusal(error) or error.code() is grpc.StatusCode.UNIMPLEMENTED
+    if is_answer and error.code() not in (*UNREACHABLE, grpc.StatusCode.INTERNAL):
+        return BrokerError.of_call(error)
+    return NoBrokerError(f"{address}: {plain_reason(error)}")

@@ -1,0 +1,292 @@
+"""A mapping of a topic's latest values, with compare-and-set on a key.
+
+An update calls its function, and sends the result with PublishConditional and the cursor of the value that it has used.
+What follows depends on the answer:
+
+- *None, or a temporary error:* the attempt is in doubt, and the same request is repeated.
+- *ABORTED:* no attempt is or will be stored, so the function is called again.
+- *The cursor is too old:* the table catches up. If no attempt is in doubt, the function is called again. If the table
+  has seen that nobody has written the key, the request is repeated with the new cursor. Otherwise the outcome is
+  unknown.
+
+The function must never be called again while an attempt is in doubt, because both results could be stored. That the
+table lacks the attempt's record proves nothing: compaction may have removed it.
+"""
+
+import asyncio
+import uuid
+from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from contextlib import asynccontextmanager, suppress
+from types import TracebackType
+from typing import Any, Self
+from weakref import WeakValueDictionary
+
+import grpc.aio
+
+from ottla.client.background import Background
+from ottla.client.channels import call_timeout_s
+from ottla.client.cluster_view import ClusterView
+from ottla.client.errors import ClientError, ClosedError, DeliveryTimeoutError, NoBrokerError, UnknownOutcomeError
+from ottla.client.forks import process
+from ottla.client.randomness import new_random
+from ottla.client.records import no_bytes
+from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.client.table.reader import OUT_OF_RANGE, RETRY_S, TableReader, error_of_call
+from ottla.client.table.state import TableState, Update
+from ottla.common.concurrency import cancelled_by_us
+from ottla.errors import ErrorCode
+from ottla.v1 import messaging_pb2 as pb
+from ottla.v1.log_pb2 import Record
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
+
+ATTEMPT_TIMEOUT_S = 3.0
+RECORD_WAIT_S = 0.25
+"""How long an update waits for a record before it refreshes. An aborted or compacted record never arrives."""
+
+UpdateFunction = Callable[[bytes | None], bytes | None]
+
+
+class Table(Mapping[bytes, bytes]):
+    """Holds the latest value of each key of a topic in memory, as a read-only mapping that stays current.
+
+    Use it as `async with Table("seats", "host:port") as seats`, or call `start` and `stop`. Iteration uses a copy, so
+    the table may change meanwhile. After a permanent error, such as a deleted topic, every use raises that error.
+
+    Args:
+        topic: The name of a compacted topic with at most 200 partitions. Records without a key are skipped.
+        bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
+            `OTTLA_BOOTSTRAP`, the file in `OTTLA_CLIENT_CONFIG`, or a local cluster.
+        timeout_s: How long `start`, `refresh` and `update` may take.
+    """
+
+    def __init__(self, topic: str, bootstrap: BootstrapOrConfig = None, *, timeout_s: float = 60) -> None:
+        if not timeout_s > 0:
+            raise ClientError(f"timeout_s is {timeout_s!r}: use a positive number of seconds")
+        self._topic = topic
+        self._timeout_s = timeout_s
+        self._rng = new_random()
+        self._view = ClusterView(bootstrap)
+        self._reader = TableReader(self._view, topic, self._rng)
+        self._background = Background(f"table {topic}", self._reader.end)
+        self._locks = WeakValueDictionary[bytes, asyncio.Lock]()
+        self._is_started = False
+
+    async def start(self) -> Self:
+        """Read the topic, and return when the table has caught up.
+
+        Raises:
+            BrokerError: The topic does not exist, or the client may not read it.
+            NoBrokerError: The table has not caught up within `timeout_s`.
+        """
+        self._reader.check()
+        if self._is_started:
+            return self
+        await self._background.start()
+        self._background.spawn(self._reader.follow_topic())
+        try:
+            async with self._time_limit(NoBrokerError, "has not caught up"):
+                await self._wait_until_current()
+        except BaseException:
+            await self.stop()
+            raise
+        self._is_started = True
+        return self
+
+    async def stop(self) -> None:
+        """Close the connections. Updates in progress fail, and every later use raises ClosedError."""
+        self._reader.end(ClosedError(f"the table {self._topic} was stopped"))
+        await self._background.stop()
+        await self._view.close()
+
+    async def __aenter__(self) -> Self:
+        return await self.start()
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.stop()
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the table has lost its connection, and has not caught up since. It keeps its old values meanwhile."""
+        return self._reader.problem is not None
+
+    def __getitem__(self, key: bytes) -> bytes:
+        return self._values()[_checked_key(key)]
+
+    def __len__(self) -> int:
+        return len(self._values())
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.keys())
+
+    def keys(self) -> KeysView[bytes]:
+        """Return the keys at this moment."""
+        return self._values().copy().keys()
+
+    def values(self) -> ValuesView[bytes]:
+        """Return the values at this moment."""
+        return self._values().copy().values()
+
+    def items(self) -> ItemsView[bytes, bytes]:
+        """Return the keys and values at this moment."""
+        return self._values().copy().items()
+
+    async def refresh(self) -> None:
+        """Wait until the table has everything that was committed before this call.
+
+        Raises:
+            NoBrokerError: The table has not caught up within `timeout_s`.
+        """
+        self._check_usable()
+        async with self._time_limit(NoBrokerError, "has not caught up"):
+            await self._reader.refresh()
+
+    async def update(self, key: bytes, function: UpdateFunction) -> bytes | None:
+        """Store at most one result of `function`, computed from the key's latest value, and return it.
+
+        Afterwards, the table shows this write or a later one. Updates of the same key take turns. A cancelled update
+        may still be stored.
+
+        Args:
+            key: The key to write.
+            function: Takes the key's value, and returns the new one. None stands for an absent key, so returning None
+                deletes the key. It may be called several times, so it must have no side effects. If it raises an
+                exception for the latest value, nothing is stored, and `update` passes the exception on.
+
+        Raises:
+            UnknownOutcomeError: The result may be stored, now or later. After any other error, nothing is stored.
+            DeliveryTimeoutError: The update has not succeeded within `timeout_s`.
+            BrokerError: The cluster has refused the record, for example because it is too large.
+        """
+        self._check_usable()
+        lock, update = self._locks.setdefault(_checked_key(key), asyncio.Lock()), Update()
+        try:
+            async with self._time_limit(DeliveryTimeoutError, f"has not updated the key {key!r:.60}", update), lock:
+                return await self._update(key, function, update)
+        except Exception as error:
+            if not update.may_be_stored:
+                raise
+            raise UnknownOutcomeError(
+                f"the update of the key {key!r:.60} in {self._topic} may or may not be stored, now or later, so "
+                f"repeating it may apply it twice: {error}"
+            ) from error
+
+    def _check_usable(self) -> None:
+        process.check()
+        self._view.check_cluster()
+        self._reader.check()
+        if not self._is_started:
+            raise ClientError(f"the table {self._topic} is not started: use it in a `with` block, or call `start`")
+
+    def _values(self) -> dict[bytes, bytes]:
+        self._check_usable()
+        return self._reader.state.values
+
+    @asynccontextmanager
+    async def _time_limit(
+        self, error: type[ClientError], what: str, update: Update | None = None
+    ) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(self._timeout_s) as limit:
+                yield
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            reason = self._reader.problem or (update and update.last_error) or "the cluster is slow; raise timeout_s"
+            raise error(f"the table {self._topic} {what} within {self._timeout_s:g} s: {reason}") from None
+
+    async def _wait_until_current(self) -> None:
+        await self._reader.wait_until(lambda: not self.is_stale)
+
+    async def _update(self, key: bytes, function: UpdateFunction, update: Update) -> bytes | None:
+        while True:
+            # While the cluster is unreachable, waiting here keeps the outcome certain.
+            await self._wait_until_current()
+            state = self._reader.state
+            old_value = state.values.get(key)
+            try:
+                value = function(old_value)
+            except Exception:
+                await self._reader.refresh()
+                if self._reader.state.values.get(key) == old_value:
+                    raise
+                continue
+            if value is not None and not isinstance(value, bytes):
+                raise no_bytes("function's result", value)
+            # Nothing has suspended since the value was read, so it belongs to the cursor that `_store` takes first.
+            state.updates[key], update.has_record = update, False
+            try:
+                if await self._store(Record(key=key, value=value), state, update):
+                    return value
+            finally:
+                del state.updates[key]
+
+    async def _store(self, record: Record, state: TableState, update: Update) -> bool:
+        """Return True once the table shows the record, or False if certainly no attempt is or will be stored."""
+        request_id = str(uuid.UUID(int=self._rng.getrandbits(128), version=4))
+        publish = pb.PublishRequest(topic=self._topic, records=[record], request_id=request_id)
+        request = pb.PublishConditionalRequest(publish=publish, cursor=state.cursor)
+        while True:
+            was_in_doubt, update.may_be_stored = update.may_be_stored, True
+            try:
+                published = await self._attempt(request)
+                break
+            except ClientError as error:
+                update.last_error = str(error)
+                if error.retriable:
+                    await asyncio.sleep(RETRY_S * self._rng.uniform(0.5, 1.5))
+                    continue
+                if error.code is ErrorCode.KEY_CONFLICT:
+                    update.may_be_stored = False
+                    await self._wait_for_record(lambda: update.has_record)
+                    return False
+                update.may_be_stored = was_in_doubt
+                if error.code not in (ErrorCode.CURSOR_TOO_OLD, *OUT_OF_RANGE):
+                    raise
+                await self._reader.refresh()
+                if not was_in_doubt:
+                    return False
+                if update.has_record or self._reader.state is not state:
+                    raise
+                request.cursor = state.cursor
+        await self._wait_for_record(lambda: state.last_offsets.get(published.partition, -1) >= published.offset)
+        if self._reader.state is not state:
+            await self._reader.refresh()
+        return True
+
+    async def _attempt(self, request: pb.PublishConditionalRequest) -> pb.PublishedRecord:
+        """Send a request once. Raises ClientError, which is `retriable` if the request may be stored."""
+        self._reader.check()
+        address = self._view.choose_address(self._rng)
+
+        async def publish(channel: grpc.aio.Channel) -> Any:
+            stub: Any = MessagingServiceStub(channel)
+            return await stub.PublishConditional(request, timeout=call_timeout_s(ATTEMPT_TIMEOUT_S))
+
+        try:
+            published: pb.PublishedRecord = (await self._view.call_node(address, publish)).published.records[0]
+        except grpc.aio.AioRpcError as cause:
+            error = error_of_call(address, cause)
+            if error.retriable:
+                self._view.note_failure(address)
+            raise error from None
+        except asyncio.CancelledError:
+            if cancelled_by_us():
+                raise
+            raise NoBrokerError(f"the connection to {address} was closed") from None
+        return published
+
+    async def _wait_for_record(self, has_arrived: Callable[[], bool]) -> None:
+        """Wait until the table has passed a committed record."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RECORD_WAIT_S):
+                await self._reader.wait_until(has_arrived)
+                return
+        await self._reader.refresh()
+
+
+def _checked_key(key: bytes) -> bytes:
+    if not isinstance(key, bytes):
+        raise TypeError(f"the key {key!r:.60} is {type(key).__name__}, but a table's keys are bytes, such as b'12A'")
+    return key
