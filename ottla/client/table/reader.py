@@ -153,7 +153,7 @@ class TableReader:
         (described,) = (
             await self._view.call(lambda stub, timeout: stub.DescribeConfigs(request, timeout=timeout))
         ).resources
-        if described.error.code in DENIALS:
+        if int(described.error.code) in DENIALS:
             return
         if described.error.code == common_pb2.ERROR_CODE_UNKNOWN_TOPIC_OR_PARTITION:
             raise NoBrokerError(f"a node does not know the topic {self._topic} yet")

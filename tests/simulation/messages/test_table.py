@@ -296,9 +296,9 @@ async def test_every_use_raises_a_permanent_error() -> None:
     async with opened() as (cluster, table):
         await cluster.admin.delete_topic(TOPIC)
         await until(lambda: table.is_stale, 5, "the end of the call")
-        for use in (table.refresh, lambda: table.update(KEY, Increment())):
+        for use in (table.refresh(), table.update(KEY, Increment())):
             with pytest.raises(ottla.BrokerError, match="was deleted"):
-                await use()
+                await use
         with pytest.raises(ottla.BrokerError, match="was deleted"):
             table.get(KEY)
         with pytest.raises(ottla.BrokerError, match=f"`ottla topics create {TOPIC} --config cleanup.policy=compact`"):
@@ -309,6 +309,8 @@ async def test_a_table_needs_only_the_right_to_read(caplog: pytest.LogCaptureFix
     async with running(authorizer_class_name="standard") as cluster:
         acls = cluster.broker(LEADER).acls
         await acls.create_acls(THIS_BROKER, [allow(Operation.READ, ResourceKind.TOPIC, TOPIC, "User:*")], 5)
+        for broker in cluster.brokers():
+            await broker.admin.catch_up()
         async with table_of(cluster) as table:
             with pytest.raises(ottla.BrokerError, match="TOPIC_AUTHORIZATION_FAILED"):
                 await table.update(KEY, Increment())
