@@ -1,9 +1,12 @@
-"""Prints and acknowledges records as a member of the group billing. Arguments: ADDRESSES TOPIC."""
+"""Processes records as a member of the group billing, until SIGTERM or Ctrl+C. Arguments: ADDRESSES TOPIC."""
 
+import os
 import queue
 import signal
 import sys
 import threading
+import time
+from collections.abc import Iterator
 
 import grpc
 from ottla.v1 import messaging_pb2 as pb
@@ -11,41 +14,67 @@ from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 
 from nodes import Nodes
 
+WORK_MS = int(os.environ.get("WORK_MS", "0"))
+# How many records `process` finishes in a second. A stopping node waits only five seconds for those in flight.
+RECORDS_PER_SECOND = max(1, 1000 // max(WORK_MS, 50))
+
 stopping = threading.Event()
+
+
+def process(received: pb.ReceivedRecord) -> None:
+    """Replace this with your own work."""
+    print(received.partition, received.record.offset, received.record.value_text, flush=True)
+    time.sleep(WORK_MS / 1000)
+    if received.record.value_text == "rotten":
+        raise ValueError("the fruit is rotten")
 
 
 def consume(client: MessagingServiceStub, topic: str) -> None:
     """Process the records of one stream until it ends."""
-    subscription = pb.Subscription(group="billing", topics=[topic], text=True, max_deliveries=5, keepalive_ms=1000)
+    subscription = pb.Subscription(
+        group="billing",
+        topics=[topic],
+        text=True,
+        max_outstanding_records=RECORDS_PER_SECOND,
+        max_deliveries=5,
+        keepalive_ms=1000,
+    )
     requests = queue.SimpleQueue[pb.ConsumeRequest | None]()
     requests.put(pb.ConsumeRequest(subscribe=subscription))
     stream = client.Consume(iter(requests.get, None))
-
-    def drain(*_: object) -> None:
-        stopping.set()
-        requests.put(pb.ConsumeRequest(drain=True))
-
-    signal.signal(signal.SIGTERM, drain)
     try:
-        while True:
-            # The node responds every second, so three seconds of silence mean that it hangs.
-            watchdog = threading.Timer(3, stream.cancel)
-            watchdog.start()
-            try:
-                response = next(stream, None)
-            finally:
-                watchdog.cancel()
-            if response is None:
-                return
+        for response in with_watchdog(stream):
+            if response.leaving or stopping.is_set():
+                # The node sends no more records, and ends the stream when the others are acked or nacked.
+                requests.put(pb.ConsumeRequest(drain=True))
             for received in response.records:
-                print(received.partition, received.record.offset, received.record.value_text, flush=True)
-            if response.records:
-                requests.put(pb.ConsumeRequest(ack=[received.ack_id for received in response.records]))
+                try:
+                    process(received)
+                except Exception as error:
+                    print(f"delivery {received.delivery} failed: {error!r}", file=sys.stderr)
+                    requests.put(pb.ConsumeRequest(nack=[pb.Nack(ack_id=received.ack_id, delay_ms=1000)]))
+                else:
+                    requests.put(pb.ConsumeRequest(ack=[received.ack_id]))
     finally:
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)
         requests.put(None)  # ends the thread in which gRPC reads the requests
 
 
+def with_watchdog(stream: grpc.Call) -> Iterator[pb.ConsumeResponse]:
+    """Yield the responses. The node sends one every second, so three seconds of silence mean that it hangs."""
+    while True:
+        watchdog = threading.Timer(3, stream.cancel)
+        watchdog.start()
+        try:
+            response = next(stream, None)
+        finally:
+            watchdog.cancel()
+        if response is None:
+            return
+        yield response
+
+
+signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+signal.signal(signal.SIGINT, lambda *_: stopping.set())
 nodes, topic = Nodes(sys.argv[1]), sys.argv[2]
 while not stopping.is_set():
     try:

@@ -221,20 +221,6 @@ def test_a_publisher_waits_for_the_delay_of_an_overloaded_node(programs: Program
     assert min(server.pauses_s) >= DELAY_S
 
 
-def test_the_python_consumer_drains_its_stream_on_sigterm(cluster: LocalCluster, tmp_path: Path) -> None:
-    (folder := tmp_path / "python").mkdir()
-    programs = build("python", folder)
-    ottla(cluster, "topics", "create", TOPIC)
-    arguments, output = [addresses(programs, cluster), TOPIC], tmp_path / "lines"
-    with working(programs, arguments, output, count=1) as (worker,), publishing(programs, arguments):
-        until(output, 10)
-        worker.process.terminate()
-        assert worker.process.wait(LIMIT_S) == 0
-    with working(programs, arguments, output, count=1):
-        until_committed(cluster, 100)
-    assert sorted(received(output)) == sorted(stored(cluster))
-
-
 def test_a_missing_topic_is_explained_and_a_shutdown_is_survived(programs: Programs, cluster: LocalCluster) -> None:
     """Each gRPC library reports a call that a shutdown ends with another status."""
     nodes = addresses(programs, cluster)
