@@ -15,7 +15,7 @@ NIGHTLY = {
     "awkward-logs": r"compat/clients/test_awkward_logs.py",
     "client-failover": r"compat/clients/test_failover.py",
     "kafka-clients": r"compat/clients/",
-    "grpc-languages": r"compat/messaging/test_(examples|clean_stops).py",
+    "grpc-languages": r"compat/messaging/test_(examples|clean_stops|slow_jobs).py",
     "grpc-clients": r"compat/(messaging|proxies)/",
     "move-from-kafka": r"compat/move/",
     "testcontainers": r"compat/testcontainers/",

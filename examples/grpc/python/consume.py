@@ -1,5 +1,6 @@
 """Processes records as a member of the group billing, until SIGTERM or Ctrl+C. Arguments: ADDRESSES TOPIC."""
 
+import logging
 import os
 import queue
 import signal
@@ -18,6 +19,7 @@ WORK_MS = int(os.environ.get("WORK_MS", "0"))
 # How many records `process` finishes in a second. A stopping node waits only five seconds for those in flight.
 RECORDS_PER_SECOND = max(1, 1000 // max(WORK_MS, 50))
 
+log = logging.getLogger(__name__)
 stopping = threading.Event()
 
 
@@ -50,8 +52,8 @@ def consume(client: MessagingServiceStub, topic: str) -> None:
             for received in response.records:
                 try:
                     process(received)
-                except Exception as error:
-                    print(f"delivery {received.delivery} failed: {error!r}", file=sys.stderr)
+                except Exception:
+                    log.exception("delivery %d failed", received.delivery)
                     requests.put(pb.ConsumeRequest(nack=[pb.Nack(ack_id=received.ack_id, delay_ms=1000)]))
                 else:
                     requests.put(pb.ConsumeRequest(ack=[received.ack_id]))
