@@ -21,7 +21,7 @@ from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 
-LANGUAGES = [pytest.param("node", marks=pytest.mark.needs("node")), "python"]
+LANGUAGES = [*(pytest.param(name, marks=pytest.mark.needs(name)) for name in ("go", "java", "node")), "python"]
 TOPIC = "orders"
 WORK_MS = 50
 PER_SECOND = 1000 // WORK_MS

@@ -1,57 +1,39 @@
-// Prints and acknowledges records as a member of the group billing. Arguments: ADDRESSES TOPIC.
+// Prints records as a member of the group billing, until SIGTERM or Ctrl+C. Arguments: ADDRESSES TOPIC.
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
+	"os/signal"
+	"strconv"
+	"syscall"
 	"time"
 
 	"example.com/fruit/nodes"
 	pb "example.com/fruit/ottla/v1"
+	"example.com/fruit/worker"
 )
 
-// The node responds every second, so three seconds of silence mean that it hangs.
-const maxSilence = 3 * time.Second
-
-// consume processes the records of one stream, and returns why the stream has ended.
-func consume(ctx context.Context, client pb.MessagingServiceClient, topic string) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watchdog := time.AfterFunc(maxSilence, cancel)
-	defer watchdog.Stop()
-	stream, err := client.Consume(ctx)
-	if err != nil {
-		return err
-	}
-	// If Send fails, the stream has ended, and Recv returns the reason.
-	_ = stream.Send(&pb.ConsumeRequest{Subscribe: &pb.Subscription{
-		Group: "billing", Topics: []string{topic}, Text: true, MaxDeliveries: 5, KeepaliveMs: 1000,
-	}})
-	for {
-		response, err := stream.Recv()
-		if err != nil {
-			return err
-		}
-		watchdog.Stop() // processing may take any time
-		var ackIDs []string
-		for _, received := range response.Records {
-			fmt.Println(received.Partition, received.Record.Offset, received.Record.GetValueText())
-			ackIDs = append(ackIDs, received.AckId)
-		}
-		if len(ackIDs) > 0 {
-			_ = stream.Send(&pb.ConsumeRequest{Ack: ackIDs})
-		}
-		watchdog.Reset(maxSilence)
-	}
-}
-
 func main() {
-	ctx, cluster := nodes.Connect(context.Background(), os.Args[1])
-	for {
-		if err := consume(ctx, cluster.Current(), os.Args[2]); !cluster.FailOver(err) {
-			log.Fatal(err)
+	workMs, _ := strconv.Atoi(os.Getenv("WORK_MS")) // 0 if it is not set
+	workTime := time.Duration(workMs) * time.Millisecond
+	process := func(received *pb.ReceivedRecord) error {
+		fmt.Println(received.Partition, received.Record.Offset, received.Record.GetValueText())
+		time.Sleep(workTime) // your work goes here
+		if received.Record.GetValueText() == "rotten" {
+			return errors.New("the fruit is rotten")
 		}
+		return nil
+	}
+
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	defer stop()
+	ctx, cluster := nodes.Connect(ctx, os.Args[1])
+	billing := worker.Worker{Group: "billing", Topic: os.Args[2], TimePerRecord: workTime, Process: process}
+	if err := billing.Run(ctx, cluster); err != nil {
+		log.Fatal(err)
 	}
 }

@@ -3,32 +3,69 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import dev.ottla.v1.ConsumeRequest;
 import dev.ottla.v1.ConsumeResponse;
 import dev.ottla.v1.MessagingServiceGrpc.MessagingServiceBlockingV2Stub;
+import dev.ottla.v1.Nack;
+import dev.ottla.v1.ReceivedRecord;
 import dev.ottla.v1.Subscription;
 import io.grpc.Status;
 import io.grpc.StatusException;
+import java.util.List;
 import java.util.concurrent.TimeoutException;
+import sun.misc.Signal;
 
-/** Prints and acknowledges records as a member of the group billing. Arguments: ADDRESSES TOPIC. */
+/** Prints records as a member of the group billing, until SIGTERM or Ctrl+C. Arguments: ADDRESSES TOPIC. */
 class Consume {
   /** The node responds every second, so three seconds of silence mean that it hangs. */
   static final int MAX_SILENCE_S = 3;
+  /** Without a delay, a short outage would use up all deliveries of a record. */
+  static final int RETRY_DELAY_MS = 1000;
+  /** How long process takes. */
+  static final int WORK_MS = Integer.parseInt(System.getenv().getOrDefault("WORK_MS", "0"));
+  /** One second of work, because a stopping node waits only a few seconds for acknowledgements. */
+  static final int MAX_OUTSTANDING_RECORDS = Math.max(1, 1000 / Math.max(1, WORK_MS));
+
+  static volatile boolean stopping;
+
+  /** May get a record again after a crash. If it throws, it gets the record again after a delay. */
+  static void process(ReceivedRecord received) throws Exception {
+    var record = received.getRecord();
+    System.out.println(received.getPartition() + " " + record.getOffset() + " " + record.getValueText());
+    Thread.sleep(WORK_MS); // your work goes here
+    if (record.getValueText().equals("rotten")) throw new IllegalArgumentException("the fruit is rotten");
+  }
+
+  /** Returns a request with an ack or a nack for each record. */
+  static ConsumeRequest.Builder processAll(List<ReceivedRecord> records) throws InterruptedException {
+    var request = ConsumeRequest.newBuilder();
+    for (var received : records) {
+      try {
+        process(received);
+        request.addAck(received.getAckId());
+      } catch (InterruptedException error) {
+        throw error;
+      } catch (Exception error) {
+        long offset = received.getRecord().getOffset();
+        System.err.println("partition " + received.getPartition() + ", offset " + offset + ": " + error);
+        request.addNack(Nack.newBuilder().setAckId(received.getAckId()).setDelayMs(RETRY_DELAY_MS));
+      }
+    }
+    return request;
+  }
 
   /** Processes the records of one stream, and returns why the stream has ended. */
   static Status consume(MessagingServiceBlockingV2Stub client, String topic) throws InterruptedException {
     var subscription = Subscription.newBuilder()
-        .setGroup("billing").addTopics(topic).setText(true).setMaxDeliveries(5).setKeepaliveMs(1000);
+        .setGroup("billing").addTopics(topic).setText(true).setMaxDeliveries(5).setKeepaliveMs(1000)
+        .setMaxOutstandingRecords(MAX_OUTSTANDING_RECORDS);
     var stream = client.consume();
     try {
       stream.write(ConsumeRequest.newBuilder().setSubscribe(subscription).build(), MAX_SILENCE_S, SECONDS);
       for (ConsumeResponse response; (response = stream.read(MAX_SILENCE_S, SECONDS)) != null; ) {
-        var acks = ConsumeRequest.newBuilder();
-        for (var received : response.getRecordsList()) {
-          var record = received.getRecord();
-          System.out.println(received.getPartition() + " " + record.getOffset() + " " + record.getValueText());
-          acks.addAck(received.getAckId());
-        }
-        if (acks.getAckCount() > 0) {
-          stream.write(acks.build(), MAX_SILENCE_S, SECONDS);
+        var request = processAll(response.getRecordsList());
+        // After a drain, the node sends no new records, and ends the stream when it has committed the others.
+        // Keepalives bring an idle worker here every second.
+        request.setDrain(response.getLeaving() || stopping);
+        if (response.getRecordsCount() > 0 || request.getDrain()) {
+          stream.write(request.build(), MAX_SILENCE_S, SECONDS);
         }
       }
       return Status.OK.withDescription("the node is shutting down");
@@ -42,9 +79,13 @@ class Consume {
   }
 
   public static void main(String[] args) throws Exception {
+    // With a shutdown hook instead, the exit status of a clean stop would be 143.
+    for (var name : List.of("TERM", "INT")) Signal.handle(new Signal(name), signal -> stopping = true);
     var nodes = new Nodes(args[0]);
-    while (true) {
-      nodes.failOver(consume(nodes.current(), args[1]));
+    while (!stopping) {
+      var status = consume(nodes.current(), args[1]);
+      if (stopping && status.isOk()) return;
+      nodes.failOver(status);
     }
   }
 }

@@ -1,0 +1,96 @@
+// Package worker processes the records of a topic as a member of a group, one at a time.
+// It repeats no record when the program or a node is stopped in the planned way.
+package worker
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log"
+	"time"
+
+	"example.com/fruit/nodes"
+	pb "example.com/fruit/ottla/v1"
+)
+
+const (
+	maxSilence    = 3 * time.Second // the node responds every second, so this much silence means that it hangs
+	retryDelayMs  = 1000            // without a delay, a short outage would use up all deliveries of a record
+	maxDeliveries = 5               // then the record goes to the topic GROUP.dead-letters
+)
+
+var errLeaving = errors.New("the node is shutting down")
+
+// Worker describes which records to process, and how.
+type Worker struct {
+	Group, Topic string
+	// TimePerRecord is how long Process takes. The worker asks for no more records than it can finish in a second,
+	// because a stopping node waits only a few seconds for their acknowledgements.
+	TimePerRecord time.Duration
+	// Process may get a record again after a crash. If it returns an error, it gets the record again after a delay.
+	Process func(*pb.ReceivedRecord) error
+}
+
+// Run processes records until ctx is done. Then it finishes those that the node has already sent, and returns nil.
+// It returns an error only if every node would return it. Nothing else may use cluster.
+func (w Worker) Run(ctx context.Context, cluster *nodes.Nodes) error {
+	for ctx.Err() == nil {
+		err := w.consume(ctx, cluster.Current())
+		if err != nil && !cluster.FailOver(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// consume processes the records of one stream. It returns why the stream has ended, or nil after a clean stop.
+func (w Worker) consume(ctx context.Context, client pb.MessagingServiceClient) error {
+	// The stream must outlive ctx, to carry the last acknowledgements.
+	streamCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	watchdog := time.AfterFunc(maxSilence, cancel)
+	defer watchdog.Stop()
+	stream, err := client.Consume(streamCtx)
+	if err != nil {
+		return err
+	}
+	// If Send fails, the stream has ended, and Recv returns the reason.
+	_ = stream.Send(&pb.ConsumeRequest{Subscribe: &pb.Subscription{
+		Group: w.Group, Topics: []string{w.Topic}, Text: true, MaxDeliveries: maxDeliveries, KeepaliveMs: 1000,
+		MaxOutstandingRecords: max(1, int32(time.Second/max(w.TimePerRecord, time.Millisecond))),
+	}})
+	for {
+		response, err := stream.Recv()
+		switch {
+		case err == io.EOF && ctx.Err() != nil:
+			return nil
+		case err == io.EOF:
+			return errLeaving
+		case err != nil:
+			return err
+		}
+		watchdog.Stop() // processing may take any time
+		request := w.processAll(response.Records)
+		watchdog.Reset(maxSilence)
+		// After a drain, the node sends no new records, and ends the stream when it has committed the others.
+		// Keepalives bring an idle worker here every second.
+		request.Drain = response.Leaving || ctx.Err() != nil
+		if len(response.Records) > 0 || request.Drain {
+			_ = stream.Send(request)
+		}
+	}
+}
+
+// processAll returns a request with an ack or a nack for each record.
+func (w Worker) processAll(records []*pb.ReceivedRecord) *pb.ConsumeRequest {
+	request := &pb.ConsumeRequest{}
+	for _, received := range records {
+		if err := w.Process(received); err != nil {
+			log.Printf("partition %d, offset %d: %v", received.Partition, received.Record.Offset, err)
+			request.Nack = append(request.Nack, &pb.Nack{AckId: received.AckId, DelayMs: retryDelayMs})
+		} else {
+			request.Ack = append(request.Ack, received.AckId)
+		}
+	}
+	return request
+}
