@@ -48,7 +48,7 @@ class MemoryChannels:
         if service is None:
             raise NotSimulatedError(
                 f"the in-memory cluster of TestApp supports producers, outboxes and the creation of topics, but not "
-                f"{method}: to test consumers, transactions and other clients, use the fixture `ottla_cluster`"
+                f"{method}: to test consumers, transactions, tables and other clients, use the fixture `ottla_cluster`"
             )
 
         async def serve() -> Any:
@@ -83,9 +83,10 @@ class MemoryChannel:
 
 
 class MemoryStream:
-    """The part of grpc.aio.StreamStreamCall that a producer uses."""
+    """The part of grpc.aio's streaming calls that clients use."""
 
-    def __init__(self, channels: MemoryChannels, method: str, *_: Any) -> None:
+    def __init__(self, channels: MemoryChannels, method: str, only_request: object = None) -> None:
+        self._only_request = only_request
         self._channels = channels
         self._method = method
         self._answers: asyncio.Queue[object] = asyncio.Queue()
@@ -96,6 +97,8 @@ class MemoryStream:
 
     async def read(self) -> object:
         """Return the next response."""
+        if self._only_request is not None:
+            return await self._channels.answer(self._method, self._only_request)
         return await self._answers.get()
 
     def cancel(self) -> None:

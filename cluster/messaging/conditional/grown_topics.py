@@ -26,5 +26,5 @@ def require_original_partitions(image: MetadataImage, topic: str, known_partitio
         raise InvalidRequestError(
             f"{topic} has gained partitions ({found.original_partitions} at first, now {len(found.partitions)}), so a "
             "key's records may lie in two of them: use a new topic, or let all readers and writers of the key name "
-            "the partition that has its earlier records. An earlier attempt may have been stored"
+            "the partition that has its earlier records. If this is a retry, an earlier attempt may have been stored"
         )

@@ -14,6 +14,7 @@ table lacks the attempt's record proves nothing: compaction may have removed it.
 """
 
 import asyncio
+import inspect
 import uuid
 from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from contextlib import asynccontextmanager, suppress
@@ -42,6 +43,8 @@ from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 ATTEMPT_TIMEOUT_S = 3.0
 RECORD_WAIT_S = 0.25
 """How long an update waits for a record before it refreshes. An aborted or compacted record never arrives."""
+MAX_CONCURRENT_UPDATES = 256
+"""Further updates wait. Each response of Read wakes all those in progress, and their cursors age in a queue."""
 
 UpdateFunction = Callable[[bytes | None], bytes | None]
 
@@ -69,6 +72,7 @@ class Table(Mapping[bytes, bytes]):
         self._reader = TableReader(self._view, topic, self._rng)
         self._background = Background(f"table {topic}", self._reader.end)
         self._locks = WeakValueDictionary[bytes, asyncio.Lock]()
+        self._slots = asyncio.Semaphore(MAX_CONCURRENT_UPDATES)
         self._is_started = False
 
     async def start(self) -> Self:
@@ -160,9 +164,15 @@ class Table(Mapping[bytes, bytes]):
             BrokerError: The cluster has refused the record, for example because it is too large.
         """
         self._check_usable()
+        if not callable(function) or inspect.iscoroutinefunction(function):
+            raise TypeError(
+                f"update cannot call {function!r:.60}: pass a plain function (not `async def`) that takes the old "
+                "value and returns the new one, such as `lambda old: b'new'`"
+            )
         lock, update = self._locks.setdefault(_checked_key(key), asyncio.Lock()), Update()
         try:
-            async with self._time_limit(DeliveryTimeoutError, f"has not updated the key {key!r:.60}", update), lock:
+            limit = self._time_limit(DeliveryTimeoutError, f"has not updated the key {key!r:.60}", update)
+            async with limit, lock, self._slots:
                 return await self._update(key, function, update)
         except Exception as error:
             if not update.may_be_stored:
@@ -177,7 +187,7 @@ class Table(Mapping[bytes, bytes]):
         self._view.check_cluster()
         self._reader.check()
         if not self._is_started:
-            raise ClientError(f"the table {self._topic} is not started: use it in a `with` block, or call `start`")
+            raise ClientError(f"the table {self._topic} is not started: call `start`, or use `async with`")
 
     def _values(self) -> dict[bytes, bytes]:
         self._check_usable()

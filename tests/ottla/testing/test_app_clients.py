@@ -193,6 +193,16 @@ def test_a_consumer_says_what_to_use_instead(group: str | None) -> None:
         consume()
 
 
+def test_a_table_says_what_to_use_instead() -> None:
+    app = App("billing")
+
+    @app.listen("orders")
+    async def charge(_: str) -> None: ...
+
+    with TestApp(app), pytest.raises(NotSimulatedError, match="ottla_cluster"):
+        ottla.sync.Table("orders").start()
+
+
 def test_a_client_that_was_connected_before_is_refused() -> None:
     app = App("billing")
 

@@ -328,6 +328,8 @@ async def test_mistakes_are_refused() -> None:
             table.get("12A")  # type: ignore[call-overload]
         with pytest.raises(TypeError, match="is str, not bytes"):
             await table.update(KEY, lambda _: "anna")  # type: ignore[arg-type, return-value]
+        with pytest.raises(TypeError, match="pass a plain function"):
+            await table.update(KEY, b"anna")  # type: ignore[arg-type]
         with pytest.raises(ottla.ClientError, match="is not started"):
             len(table_of(cluster))
         await cluster.admin.alter_topic_configs(TOPIC, set_={"delete.retention.ms": "100"})
