@@ -110,6 +110,9 @@ def hard_state_saved(core: Core, now_ms: int) -> None:
         # The voters may need as long to store their votes as the candidate did. A new term would void these votes.
         sync_ms = now_ms - core.campaign_started_ms if core.role is Role.CANDIDATE else 0
         core.election_deadline_ms = max(core.election_deadline_ms, now_ms + sync_ms + core.config.election_timeout_ms)
+    if core.role is Role.FOLLOWER and core.leader_id is None and core.voters == {core.node_id}:
+        # The only voter has nobody to wait for.
+        core.election_deadline_ms = now_ms
     if core.role is Role.CANDIDATE and core.hard_state_is_durable and not core.votes.get(core.node_id):
         core.votes[core.node_id] = True
         _count_votes(core, now_ms)

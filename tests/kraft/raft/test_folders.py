@@ -51,6 +51,18 @@ def test_a_node_without_members_can_create_a_cluster() -> None:
     assert (first.index, Membership.decode(first.data)) == (1, bench.node.membership)
 
 
+def test_the_only_voter_elects_itself_as_soon_as_its_term_is_durable() -> None:
+    bench = Bench(membership=NOBODY, directory_id=b"1")
+    bench.auto_persist = False
+    bench.node.create_cluster("here:1", 0)
+    bench.settle()
+    bench.sleep(5)
+    bench.auto_persist = True
+    bench.persist()
+    bench.sleep(1)
+    assert bench.node.role is Role.LEADER
+
+
 def test_a_node_ignores_messages_for_another_folder() -> None:
     bench = Bench(membership=RECORDED, directory_id=b"1'")
     assert bench.receive(RequestVote(2, 1, 1, 0, 0, directory_ids=DirectoryIds(b"2", b"1"))) == []
