@@ -277,7 +277,8 @@ class ProduceService:
                 now_ms=self._now_ms(),
             )
             produced.sync = self._request_flush(partition)
-            if acks == ACKS_ALL:
+            # In Kafka, the only replica shows a record as soon as it has acknowledged it, and tests rely on that.
+            if acks == ACKS_ALL or (acks == ACKS_LEADER and len(partition.leader().replicas) == 1):
                 produced.done = partition.committed(appended)
         except (OutOfOrderSequenceError, UnfamiliarProducerError) as error:
             return self._refused(produced, self._gap_error(error, partition, sequences, transaction))

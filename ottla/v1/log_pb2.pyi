@@ -31,7 +31,7 @@ class _AcksEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Acks.ValueType],
     ACKS_NONE: _Acks.ValueType  # 1
     """No acknowledgement: the response comes at once, without an offset."""
     ACKS_LEADER: _Acks.ValueType  # 2
-    """Only the leader."""
+    """Only the leader. On a partition with one replica, this is the same as ACKS_ALL."""
     ACKS_ALL: _Acks.ValueType  # 3
     """All in-sync replicas, durably; the same as ACKS_UNSPECIFIED."""
 
@@ -43,7 +43,7 @@ ACKS_UNSPECIFIED: Acks.ValueType  # 0
 ACKS_NONE: Acks.ValueType  # 1
 """No acknowledgement: the response comes at once, without an offset."""
 ACKS_LEADER: Acks.ValueType  # 2
-"""Only the leader."""
+"""Only the leader. On a partition with one replica, this is the same as ACKS_ALL."""
 ACKS_ALL: Acks.ValueType  # 3
 """All in-sync replicas, durably; the same as ACKS_UNSPECIFIED."""
 Global___Acks: _TypeAlias = Acks  # noqa: Y015

@@ -29,14 +29,20 @@ def replica(node_id: int, index: int = 0, *, on: SimDisk | None = None, guard: D
 
 
 def lead(
-    partition: Partition, epoch: int, *, isr: tuple[int, ...] = (1, 2), min_isr: int = 2, node_id: int = 1
+    partition: Partition,
+    epoch: int,
+    *,
+    isr: tuple[int, ...] = (1, 2),
+    min_isr: int = 2,
+    node_id: int = 1,
+    replicas: tuple[int, ...] = (1, 2),
 ) -> LeaderState:
-    """Begin to lead, with replicas 1 and 2."""
+    """Begin to lead."""
     state = LeaderState.elected(
         node_id=node_id,
         leader_epoch=epoch,
         partition_epoch=epoch,
-        replicas=(1, 2),
+        replicas=replicas,
         isr=isr,
         log_end_offset=partition.log.log_end_offset,
         flushed_offset=partition.log.flushed_offset,

@@ -218,6 +218,22 @@ async def test_only_acks_all_waits_for_replicas(acks: int) -> None:
     assert produced.base_offset == 0
 
 
+@pytest.mark.parametrize(
+    ("acks", "replicas", "waits"), [(ACKS_LEADER, (1,), True), (ACKS_NONE, (1,), False), (ACKS_LEADER, (1, 2), False)]
+)
+@pytest.mark.virtual_time
+async def test_the_only_replica_acknowledges_a_record_when_it_is_visible(
+    acks: int, replicas: tuple[int, ...], waits: bool
+) -> None:
+    partition = replica(1)
+    lead(partition, 1, isr=(1,), replicas=replicas, min_isr=2)
+    produced = send(handler(partition), batch(), acks)
+    assert (produced.done is not None and not produced.done.done()) == waits
+    flush(partition)
+    await ProduceService.wait_for_replicas([produced], 1.0)
+    assert produced.error is None
+
+
 @pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER, ACKS_ALL])
 @pytest.mark.virtual_time
 async def test_an_append_requests_a_flush(acks: int) -> None:
