@@ -28,8 +28,8 @@ FailoverTrigger = Literal["connection_lost", "silence", "shutdown", "unknown"]
 class PartitionFailover(Struct, frozen=True):
     """The steps of one partition on its new leader. first_ack_ms: when its first new record was committed.
 
-    is_busy: it received records until the failover began. gap_ms: for a busy partition, the time from the last append
-    of the previous leader to the first acknowledgement of the new one.
+    is_busy: it received records until the failover began. record_wait_ms: for a busy partition, the time from its
+    election to its first append.
     """
 
     topic: str
@@ -39,7 +39,7 @@ class PartitionFailover(Struct, frozen=True):
     first_append_ms: int | None
     first_ack_ms: int | None
     is_busy: bool
-    gap_ms: int | None
+    record_wait_ms: int | None
 
 
 class FailoverElection(Struct, frozen=True):
@@ -57,10 +57,10 @@ class FailoverTimeline(Struct, frozen=True, kw_only=True):
     began_ms: the connection broke, the broker was last heard, or it began its shutdown; for the trigger `unknown`, it
     was fenced. fencing_ms: the controller decided to fence it, because of `cause`. elected_ms: the last partition got
     its leader. first_append_ms, first_ack_ms: each new leader of busy partitions has appended, or committed, a record
-    of one of them. duration_ms: until the last of these steps. gap_ms: the longest of the partitions. moved,
-    leaderless: partitions that got another leader, or none. isr_shrinks: ISRs that the broker left. errors: batches
-    that nodes refused meanwhile, by error code. back_ms: it was unfenced. partitions: those that were measured, busy
-    ones first.
+    of one of them. new_leaders_after_ms: from began_ms to elected_ms. record_wait_ms: from there to first_append_ms; a
+    node cannot tell whether producers were blocked or had nothing to send. moved, leaderless: partitions that got
+    another leader, or none. isr_shrinks: ISRs that the broker left. errors: batches that nodes refused meanwhile, by
+    error code. back_ms: it was unfenced. partitions: those that were measured, busy ones first.
     """
 
     id: str
@@ -75,8 +75,8 @@ class FailoverTimeline(Struct, frozen=True, kw_only=True):
     elected_ms: int | None
     first_append_ms: int | None
     first_ack_ms: int | None
-    duration_ms: int
-    gap_ms: int | None
+    new_leaders_after_ms: int | None
+    record_wait_ms: int | None
     moved: int
     leaderless: int
     isr_shrinks: int
@@ -160,9 +160,8 @@ class FailoverAssembler:
         elected_ms = max((move.time_ms for move in moves if move.count > move.leaderless), default=None)
         partitions = self._partitions(outage, began_ms)
         busy = [partition for partition in partitions if partition.is_busy and partition.first_ack_ms]
-        first_ack_ms = _when_all_leaders((partition.leader, partition.first_ack_ms) for partition in busy)
-        ended_ms = max(outage.first.time_ms, elected_ms or 0, first_ack_ms or 0)
-        last_ack_ms = max([ended_ms, *(partition.first_ack_ms or 0 for partition in busy)])
+        first_append_ms = _when_all_leaders((partition.leader, partition.first_append_ms) for partition in busy)
+        last_ack_ms = max(outage.first.time_ms, elected_ms or 0, *(partition.first_ack_ms or 0 for partition in busy))
         return FailoverTimeline(
             id=_id_of(outage),
             broker=broker,
@@ -174,10 +173,10 @@ class FailoverAssembler:
             fencing_ms=fencings[-1].time_ms if fencings else None,
             fenced_ms=outage.fenced_ms,
             elected_ms=elected_ms,
-            first_append_ms=_when_all_leaders((partition.leader, partition.first_append_ms) for partition in busy),
-            first_ack_ms=first_ack_ms,
-            duration_ms=ended_ms - began_ms,
-            gap_ms=max((partition.gap_ms for partition in partitions if partition.gap_ms is not None), default=None),
+            first_append_ms=first_append_ms,
+            first_ack_ms=_when_all_leaders((partition.leader, partition.first_ack_ms) for partition in busy),
+            new_leaders_after_ms=_time_between(began_ms, elected_ms),
+            record_wait_ms=_time_between(elected_ms, first_append_ms),
             moved=sum(move.count - move.leaderless for move in moves),
             leaderless=sum(move.leaderless for move in moves),
             isr_shrinks=sum(change.count for change in outage.changes if change.kind == "isr_shrink"),
@@ -216,8 +215,7 @@ class FailoverAssembler:
         partitions = []
         for event in outage.during(self._by_broker["takeover", broker]):
             for partition in event.partitions:
-                is_busy, ack_ms = partition.last_append_ms >= began_ms - BUSY_MS, acks.get(partition)
-                gap_ms = ack_ms - partition.last_append_ms if is_busy and ack_ms else None
+                is_busy = partition.last_append_ms >= began_ms - BUSY_MS
                 partitions.append(
                     PartitionFailover(
                         topic=partition.topic,
@@ -225,9 +223,9 @@ class FailoverAssembler:
                         leader=partition.leader,
                         elected_ms=event.time_ms,
                         first_append_ms=appends.get(partition),
-                        first_ack_ms=ack_ms,
+                        first_ack_ms=acks.get(partition),
                         is_busy=is_busy,
-                        gap_ms=gap_ms,
+                        record_wait_ms=_time_between(event.time_ms, appends.get(partition)) if is_busy else None,
                     )
                 )
         return sorted(partitions, key=lambda partition: (not partition.is_busy, partition.topic, partition.partition))
@@ -253,6 +251,11 @@ def _when_all_leaders(times: Iterable[tuple[int, int | None]]) -> int | None:
         if time_ms is not None:
             first[leader] = min(time_ms, first.get(leader, time_ms))
     return max(first.values(), default=None)
+
+
+def _time_between(start_ms: int | None, end_ms: int | None) -> int | None:
+    """Return the time between two steps, if both were measured. Steps on different nodes may overlap."""
+    return None if start_ms is None or end_ms is None else max(end_ms - start_ms, 0)
 
 
 def _id_of(outage: _Outage) -> str:

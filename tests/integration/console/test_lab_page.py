@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
 
+import msgspec
 import pytest
 from playwright.sync_api import Locator, expect
 
@@ -16,12 +17,20 @@ from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
 from ottla.local.processes import has_ended
+from tests.cluster.console.events.test_failover_timeline import BUSY, event, failovers, fenced, written
 from tests.integration.conftest import running
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
+
+DRAW_FAILOVER = """async (failover) => {
+    const { html, render } = await import("/static/ui/preact.js");
+    const { FailoverPicture } = await import("/static/pages/events/failover_picture.js");
+    const box = document.body.appendChild(Object.assign(document.createElement("div"), { id: "drawn" }));
+    render(html`<${FailoverPicture} failover=${failover} rows=${1} />`, box);
+}"""
 
 
 @pytest.fixture(scope="module")
@@ -59,9 +68,15 @@ def test_killing_the_leader_that_serves_the_page_draws_the_failover(lab: LocalCl
     tab.visit(leader.http, "/lab")
     page.get_by_role("button", name="Kill the leader").click()
 
-    expect(page.get_by_role("heading", name=f"{name} was killed: the failover took")).to_be_visible()
+    expect(page.get_by_role("heading", name=f"{name} was killed: new leaders after")).to_be_visible()
     assert leader.http not in page.url
-    for step in "Connection lost", "Quorum election", "Fenced, leaders elected", "First append", "First ack":
+    for step in (
+        "Connection lost",
+        "Quorum election",
+        "Fenced, leaders elected",
+        "Wait for the next record",
+        "First ack",
+    ):
         expect(page.get_by_role("list", name="Steps")).to_contain_text(step)
     expect(page.get_by_role("list", name="Partitions")).to_contain_text("ottla-lab-")
     expect(page.locator(".lab-load")).to_contain_text("0 failed")
@@ -74,12 +89,24 @@ def test_killing_the_leader_that_serves_the_page_draws_the_failover(lab: LocalCl
     # The new process has measured nothing of this; it has the events from the others.
     tab.visit(leader.http, page.get_by_role("link", name="Details").get_attribute("href") or "")
     expect(page.get_by_role("heading", name=f"{name} was killed")).to_be_visible()
+    expect(page.locator(".stat dt")).to_have_text(["New leaders after", "Wait for the next record", "Refused batches"])
     tab.check_page()
     page.get_by_role("link", name="Quorum", exact=True).click()
     expect(page.get_by_role("table", name="Elections")).to_contain_text(f"{name}, the leader, is reported dead")
     expect(page.get_by_role("table", name="Members").get_by_text("Follower")).to_have_count(2)
     expect(page.get_by_role("table", name="Metadata log")).to_contain_text(f"node {leader.node_id} is unfenced")
     tab.check_page()
+
+
+def test_a_late_record_does_not_dwarf_the_steps_of_a_failover(lab: LocalCluster, tab: ConsoleTab) -> None:
+    tab.visit(lab.nodes[0].http, "/failovers")
+    (failover,) = failovers(event(0, "connection_lost"), *fenced(57, 10, BUSY), *written(6700, 6705, BUSY))
+    tab.page.evaluate(DRAW_FAILOVER, msgspec.to_builtins(failover))
+    steps = tab.page.locator("#drawn").get_by_role("list", name="Steps").get_by_role("listitem")
+    expect(steps.filter(has_text="Wait for the next record")).to_contain_text("6.6 s")
+    election = steps.filter(has_text="leaders elected")
+    bar, track = (election.locator(part).evaluate("each => each.offsetWidth") for part in (".bar", ".track"))
+    assert bar >= track / 4
 
 
 def test_slow_isolate_and_pause_have_an_effect_and_end(lab: LocalCluster, tab: ConsoleTab) -> None:

@@ -15,17 +15,16 @@ const COLUMNS = [
   { key: "election", label: "Quorum election", optional: true, cell: (row) => (row.election ? `term ${row.election.term}` : "none") },
   { key: "back_ms", label: "Node", optional: true, cell: (row) => (row.back_ms ? `back after ${duration(row.back_ms - row.began_ms)}` : html`<${Badge} tone="warning">Not back<//>`) },
   { key: "moved", label: "Partitions", numeric: true, optional: true, format: number },
-  { key: "gap_ms", label: "Ack gap", numeric: true, optional: true, format: duration },
-  { key: "duration_ms", label: "Duration, at most", numeric: true, format: duration },
+  { key: "new_leaders_after_ms", label: "New leaders after", numeric: true, format: duration },
+  { key: "record_wait_ms", label: "Wait for the next record", numeric: true, optional: true, format: duration },
 ];
 
 function Selected({ failover }) {
-  const { began_ms, elected_ms, moved, leaderless, gap_ms, errors } = failover;
+  const { began_ms, new_leaders_after_ms, record_wait_ms, moved, leaderless, errors } = failover;
   const refused = Object.values(errors).reduce((sum, count) => sum + count, 0);
   return html`<${Stats}>
-      <${Stat} label="Duration, at most" value=${duration(failover.duration_ms)} note="includes waiting for the next record" />
-      <${Stat} label="New leaders after" value=${duration(elected_ms && elected_ms - began_ms)} note="partitions moved: ${number(moved)}" />
-      <${Stat} label="Longest ack gap" value=${duration(gap_ms)} note="of partitions that were receiving records" />
+      <${Stat} label="New leaders after" value=${duration(new_leaders_after_ms)} note="partitions moved: ${number(moved)}" />
+      <${Stat} label="Wait for the next record" value=${duration(record_wait_ms)} note="includes the time in which producers sent nothing" />
       <${Stat} label="Refused batches" value=${number(refused)} note="producers retry them" />
       ${leaderless > 0 && html`<${Stat} label="Left without a leader" value=${number(leaderless)} tone="critical" />`}
     <//>

@@ -104,7 +104,8 @@ function LatestFailover({ failover }) {
   if (!failover) {
     return html`<${Card}><${Empty} title="The failover appears here.">Kill, pause or isolate a node. The other nodes measure each step.<//><//>`;
   }
-  const title = html`${failoverTitle(failover)}: the failover took at most <span class="toned accent">${duration(failover.duration_ms)}</span>`;
+  const afterMs = failover.new_leaders_after_ms;
+  const title = html`${failoverTitle(failover)}${afterMs != null && html`: new leaders after <span class="toned accent">${duration(afterMs)}</span>`}`;
   const actions = html`<span class="muted"><${Ago} ms=${failover.began_ms} /></span>
     <a class="button small" href=${withQuery("/failovers", { id: failover.id })}>Details</a>`;
   return html`<div class="lab-failover"><${Card} title=${title} actions=${actions}><${FailoverPicture} failover=${failover} rows=${4} /><//></div>`;

@@ -51,11 +51,16 @@ def test_the_death_of_the_quorum_leader_has_all_steps() -> None:
     assert (found.id, found.trigger, found.lab_fault, found.began_ms) == ("1-10", "connection_lost", "kill", T)
     assert found.election == FailoverElection(T + 10, T + 25, 2, 3)
     assert (found.fencing_ms, found.fenced_ms, found.elected_ms, found.back_ms) == (T + 30, T + 40, T + 40, T + 6000)
-    assert (found.duration_ms, found.gap_ms, found.moved) == (70, 75, 1)
+    assert (found.new_leaders_after_ms, found.record_wait_ms, found.moved) == (40, 20, 1)
     assert found.errors == {"NOT_LEADER_OR_FOLLOWER": 4}
 
 
-def test_a_producers_pause_counts_for_its_gap_and_a_late_leader_for_the_duration() -> None:
+def test_a_record_that_is_sent_seconds_later_does_not_make_a_failover_long() -> None:
+    (found,) = failovers(event(0, "connection_lost"), *fenced(57, 10, BUSY), *written(6700, 6705, BUSY))
+    assert (found.new_leaders_after_ms, found.record_wait_ms) == (57, 6643)
+
+
+def test_the_wait_for_the_next_record_ends_when_each_new_leader_has_one() -> None:
     sparse = EventPartition("orders", 1, 2, 1, last_append_ms=T - 300)
     elsewhere = EventPartition("orders", 2, 3, 1, last_append_ms=T - 5)
     (found,) = failovers(
@@ -65,15 +70,16 @@ def test_a_producers_pause_counts_for_its_gap_and_a_late_leader_for_the_duration
         *written(900, 910, sparse),
         *written(110, 120, elsewhere),
     )
-    assert (found.first_append_ms, found.duration_ms, found.gap_ms) == (T + 110, 120, 1210)
+    assert (found.first_append_ms, found.first_ack_ms, found.record_wait_ms) == (T + 110, T + 120, 70)
+    assert [each.record_wait_ms for each in found.partitions] == [20, 860, 70]
 
 
-def test_an_idle_partition_does_not_make_a_failover_long() -> None:
+def test_an_idle_partition_does_not_wait_for_a_record() -> None:
     (found,) = failovers(
         event(0, "connection_lost"), *fenced(40, 10, IDLE, BUSY), *written(60, 70, BUSY), *written(8000, 8010, IDLE)
     )
-    assert (found.duration_ms, found.gap_ms) == (70, 75)
-    assert [(each.topic, each.gap_ms) for each in found.partitions] == [("orders", 75), ("archive", None)]
+    assert (found.new_leaders_after_ms, found.record_wait_ms) == (40, 20)
+    assert [(each.topic, each.record_wait_ms) for each in found.partitions] == [("orders", 20), ("archive", None)]
 
 
 def test_silence_begins_with_the_last_sign_of_life() -> None:
@@ -83,8 +89,8 @@ def test_silence_begins_with_the_last_sign_of_life() -> None:
 
 def test_steps_that_no_node_has_reported_are_missing() -> None:
     (found,) = failovers(event(40, "fenced", offset=10))
-    assert (found.trigger, found.duration_ms) == ("unknown", 0)
-    assert {found.election, found.fencing_ms, found.elected_ms, found.gap_ms, found.back_ms} == {None}
+    assert (found.trigger, found.new_leaders_after_ms) == ("unknown", None)
+    assert {found.election, found.fencing_ms, found.elected_ms, found.record_wait_ms, found.back_ms} == {None}
 
 
 def test_a_controlled_shutdown_and_its_fencing_are_one_failover() -> None:
@@ -95,7 +101,7 @@ def test_a_controlled_shutdown_and_its_fencing_are_one_failover() -> None:
         event(90, "fenced", offset=12),
         event(120, "connection_lost"),
     )
-    assert (found.trigger, found.duration_ms, found.fenced_ms) == ("shutdown", 20, T + 90)
+    assert (found.trigger, found.new_leaders_after_ms, found.fenced_ms) == ("shutdown", 20, T + 90)
     assert (found.moved, found.leaderless) == (597, 3)
 
 
@@ -109,5 +115,5 @@ def test_two_failovers_of_one_broker_do_not_share_events() -> None:
         *fenced(6300, 20, again),
         *written(6400, 6410, again),
     )
-    assert (first.trigger, first.duration_ms, len(first.partitions)) == ("connection_lost", 40, 1)
-    assert (second.trigger, second.duration_ms, len(second.partitions)) == ("silence", 1420, 1)
+    assert (first.trigger, first.new_leaders_after_ms, len(first.partitions)) == ("connection_lost", 40, 1)
+    assert (second.trigger, second.new_leaders_after_ms, len(second.partitions)) == ("silence", 1310, 1)

@@ -6,6 +6,8 @@ import { html, loadStyles } from "../../ui/preact.js";
 await loadStyles(import.meta.url);
 
 const DRAWING_S = 1.2;
+// The axis is at most this many times as long as the cluster's own steps, because producers may send nothing for seconds.
+const AXIS_FACTOR = 3;
 const FAULTS = { kill: "was killed", pause: "was paused", isolate: "was isolated", slow: "was slowed down" };
 const TRIGGERS = { connection_lost: "died", silence: "fell silent", shutdown: "shut down", unknown: "was fenced" };
 
@@ -34,7 +36,7 @@ function stepsOf(failover) {
       end: failover.elected_ms ?? (fenced ? failover.fenced_ms : failover.began_ms),
       kind: "elect",
     },
-    { name: "First append", note: "producers find the new leaders", end: failover.first_append_ms, kind: "append" },
+    { name: "Wait for the next record", note: "depends on producers", end: failover.first_append_ms, kind: "append" },
     { name: "First ack", note: "the followers have the records", end: failover.first_ack_ms, kind: "ack" },
   ];
   let start = failover.began_ms;
@@ -50,38 +52,51 @@ function ticksOf(totalMs) {
   return Array.from({ length: Math.floor(totalMs / step) + 1 }, (_, index) => index * step);
 }
 
+/** Returns the time axis. It ends with the last step or ack, unless that would dwarf the cluster's own steps. */
+function axisOf({ began_ms, elected_ms, fenced_ms }, steps, partitions) {
+  const ends = [...steps.map((step) => step.end), ...partitions.map((each) => (each.is_busy && each.first_ack_ms) || each.elected_ms)];
+  const clusterMs = Math.max(elected_ms ?? fenced_ms ?? began_ms, ...partitions.map((each) => each.elected_ms)) - began_ms;
+  const totalMs = Math.max(Math.min(Math.max(...ends) - began_ms, AXIS_FACTOR * clusterMs), 1);
+  return { beganMs: began_ms, totalMs, ticks: ticksOf(totalMs) };
+}
+
+/** Draws bars on the axis. An arrow shows that they continue beyond its end. */
 function Track({ axis, bars }) {
+  const isCut = bars.some((bar) => bar.end > axis.beganMs + axis.totalMs);
+  const visible = bars.filter((bar) => bar.start <= axis.beganMs + axis.totalMs);
   const share = (ms) => Math.min(Math.max(ms / axis.totalMs, 0), 1);
   const style = ({ start, end }) => {
-    const [left, width] = [share(start - axis.beganMs), share(end - start)];
+    const left = share(start - axis.beganMs);
+    const width = share(end - axis.beganMs) - left;
     return { left: `${100 * left}%`, width: `${100 * width}%`, animationDelay: `${DRAWING_S * left}s`, animationDuration: `${DRAWING_S * width}s` };
   };
   const title = ({ name, start, end }) => `${name}: ${duration(end - start)}, until ${clock(end, { millis: true })}`;
   return html`<div class="track">
     ${axis.ticks.map((ms) => html`<i style=${{ left: `${100 * share(ms)}%` }} />`)}
-    ${bars.map((bar) => html`<span key=${bar.name} class="bar ${bar.kind}" style=${style(bar)} title=${title(bar)} />`)}
+    ${visible.map((bar) => html`<span key=${bar.name} class="bar ${bar.kind}" style=${style(bar)} title=${title(bar)} />`)}
+    ${isCut && html`<span class="beyond" title="Ends after the time shown here" />`}
   </div>`;
 }
 
 function PartitionLane({ axis, each }) {
-  const { topic, partition, leader, elected_ms, first_append_ms, first_ack_ms, is_busy, gap_ms } = each;
+  const { topic, partition, leader, elected_ms, first_append_ms, first_ack_ms, is_busy, record_wait_ms } = each;
   const bars = [{ name: "Until the new leader", start: axis.beganMs, end: elected_ms, kind: "waiting" }];
-  if (is_busy && first_append_ms) bars.push({ name: "Until the first append", start: elected_ms, end: first_append_ms, kind: "append" });
+  if (is_busy && first_append_ms) bars.push({ name: "Wait for the next record", start: elected_ms, end: first_append_ms, kind: "append" });
   if (is_busy && first_append_ms && first_ack_ms) bars.push({ name: "Until the first ack", start: first_append_ms, end: first_ack_ms, kind: "ack" });
   return html`<li class="lane partition">
     <span class="lane-name"><a href=${path`/topics/${topic}`}>${topic}-${partition}</a> <span class="muted">→ node ${leader}</span></span>
     <${Track} axis=${axis} bars=${bars} />
-    <span class="lane-time ${gap_ms == null ? "muted" : ""}">${gap_ms != null ? duration(gap_ms) : is_busy ? "no ack" : "idle"}</span>
+    <span class="lane-time ${record_wait_ms == null ? "muted" : ""}">${is_busy ? duration(record_wait_ms) : "idle"}</span>
   </li>`;
 }
 
 function Consequences({ failover }) {
-  const { gap_ms, errors, leaderless, back_ms, began_ms, broker, cause, partitions, moved } = failover;
+  const { first_ack_ms, errors, leaderless, back_ms, began_ms, broker, cause, partitions, moved } = failover;
   const refused = Object.entries(errors).map(([code, count]) => `${number(count)} × ${code}`);
-  const noGap = partitions.some((each) => each.is_busy) ? "No first acknowledgement was measured." : moved ? "No measured partition was receiving records." : "";
+  const noAck = partitions.some((each) => each.is_busy) ? "No first acknowledgement was measured." : moved ? "No measured partition was receiving records." : "";
   return html`<p class="consequences muted">
     ${leaderless > 0 && html`<span class="toned critical">${plural(leaderless, "partition")} had no replica that could lead. </span>`}
-    ${gap_ms == null ? noGap : html`Up to <b>${duration(gap_ms)}</b> passed between a partition's last append and its next ack.`}
+    ${first_ack_ms == null && noAck}
     ${refused.length ? ` Nodes refused batches with retriable errors: ${refused.join(", ")}.` : ""}
     ${cause && ` The controller fenced node ${broker} because ${cause}.`}
     ${back_ms ? ` The node was back after ${duration(back_ms - began_ms)}.` : ` The node is not back yet.`}
@@ -91,16 +106,15 @@ function Consequences({ failover }) {
 /** failover: with its partitions. rows: how many partitions to draw. */
 export function FailoverPicture({ failover, rows }) {
   const shown = failover.partitions.slice(0, rows);
-  const acks = shown.filter((each) => each.is_busy && each.first_ack_ms).map((each) => each.first_ack_ms - failover.began_ms);
-  const totalMs = Math.max(failover.duration_ms, ...acks, 1);
-  const axis = { beganMs: failover.began_ms, totalMs, ticks: ticksOf(totalMs) };
+  const steps = stepsOf(failover);
+  const axis = axisOf(failover, steps, shown);
   return html`<figure class="failover" key=${failover.id} aria-label="${failoverTitle(failover)}: the steps of the failover">
     <div class="lane axis" aria-hidden="true">
       <span />
-      <div class="track">${axis.ticks.map((ms) => html`<span style=${{ left: `${(100 * ms) / totalMs}%` }}>${ms ? duration(ms) : "0"}</span>`)}</div>
+      <div class="track">${axis.ticks.map((ms) => html`<span style=${{ left: `${(100 * ms) / axis.totalMs}%` }}>${ms ? duration(ms) : "0"}</span>`)}</div>
     </div>
     <ol aria-label="Steps">
-      ${stepsOf(failover).map(
+      ${steps.map(
         (step) => html`<li class="lane" key=${step.name}>
           <span class="lane-name"><b>${step.name}</b> <span class="muted optional">${step.note}</span></span>
           <${Track} axis=${axis} bars=${[step]} />
@@ -111,7 +125,7 @@ export function FailoverPicture({ failover, rows }) {
     ${shown.length > 0 &&
     html`<div class="lane lane-head">
         <span class="lane-name">${shown.length < failover.moved ? `${shown.length} of ${plural(failover.moved, "partition")}` : "Partitions"}</span>
-        <span class="lane-time" title="From the last append of the previous leader to the first acknowledgement of the new one">Ack gap</span>
+        <span class="lane-time" title="From the election of the new leader to its first append">Wait</span>
       </div>
       <ul aria-label="Partitions">
         ${shown.map((each) => html`<${PartitionLane} key="${each.topic}-${each.partition}" axis=${axis} each=${each} />`)}
