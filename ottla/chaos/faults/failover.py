@@ -43,6 +43,14 @@ def with_downtime_limits(scenario: ChaosScenario, *, is_ottla: bool) -> ChaosSce
     return replace(scenario, guarantees=guarantees)
 
 
+def describe_takeover(*, command_s: float, wait_s: float) -> str:
+    """Say when other nodes took over: `wait_s` after the end of the fault's command, which took `command_s`."""
+    if command_s < COMMAND_NOTABLE_S:
+        return f"other nodes took over within {command_s + wait_s:.2f} s"
+    when = f"within {wait_s:.2f} s after the fault was" if round(wait_s, 2) else "while the fault was being"
+    return f"other nodes took over {when} injected, which took {command_s:.2f} s"
+
+
 class FailoverCheck:
     """Follows one fault: first other nodes must take the node's roles, then every client must be served again.
 
@@ -87,7 +95,7 @@ class FailoverCheck:
                     self._report(f"{self._limit_s:g} s after node {node} failed, no other node was {role}")
                 return bool(self.outcome)
             self._replaced_at = now
-        replaced = f"other nodes took over within {self._replaced_at - self._began_at:.2f} s"
+        replaced = describe_takeover(command_s=start - self._began_at, wait_s=self._replaced_at - start)
         unserved = list(self._unserved(start, max(self._replaced_at, earliest_end)))
         for name, partition, deadline in unserved:
             if now > deadline:

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from ottla.chaos.clients.workload import WorkloadClients, wait_while
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.faults.failover import COMMAND_NOTABLE_S, FailoverCheck
+from ottla.chaos.faults.failover import FailoverCheck
 from ottla.chaos.faults.injection import Injection
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import PlannedFault
@@ -259,8 +259,6 @@ class Nemesis:
                 evidence += f"; {injection.failover.outcome}"
             if injection.held_at and KINDS[fault.kind].can_wait_for_failover and not instances:
                 command_s = injection.held_at[0] - start
-                if evidence and injection.failover is not None and command_s >= COMMAND_NOTABLE_S:
-                    evidence += f" (including {command_s:.2f} s to inject the fault)"
         except ChaosError as error:
             recorder.record(RunAborted(recorder.now(), str(error)))
             self._interrupted.set()
