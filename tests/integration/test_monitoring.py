@@ -134,12 +134,15 @@ async def until(condition: Any, what: str) -> None:
         raise AssertionError(f"not within {LIMIT_S} s: {what}") from None
 
 
+def dashboard() -> Any:
+    return json.loads((MONITORING / "grafana/dashboards/ottla.json").read_text(encoding="utf-8"))
+
+
 def panels() -> list[tuple[str, str]]:
     """Return the title and query of every panel in our dashboard."""
-    board = json.loads((MONITORING / "grafana/dashboards/ottla.json").read_text(encoding="utf-8"))
     return [
         (panel["title"], target["expr"].replace("$topic", ".+").replace("$__rate_interval", "1m"))
-        for panel in board["panels"]
+        for panel in dashboard()["panels"]
         for target in panel["targets"]
     ]
 
@@ -155,7 +158,10 @@ async def test_boards_have_data_and_a_dead_node_raises_an_alert(
         total = "sum(kafka_topic_partitions{topic='watched'})"
         await until(lambda: prometheus.value(total) == "3", "partitions counted once")
         await until(lambda: not prometheus.firing(), "peace")
+        serving = dict(panels())["Serving nodes"]
+        await until(lambda: prometheus.value(serving) == "1", "all nodes serving")
         own_cluster.kill(2)
+        await until(lambda: prometheus.value(serving) == str(2 / 3), "two of three nodes serving")
         await until(lambda: prometheus.firing() >= {"OttlaNodeDown", "OttlaUnderReplicated"}, "the alerts")
         own_cluster.start(2)
         await until(lambda: not prometheus.firing(), "the end of all alerts")
@@ -178,12 +184,42 @@ async def test_nothing_is_missed_when_the_controller_is_not_scraped(tmp_path: Pa
             server.stop()
 
 
+def run_promtool_test(path: Path) -> None:
+    tested = subprocess.run(["promtool", "test", "rules", str(path)], capture_output=True, text=True, check=False)
+    assert tested.returncode == 0, tested.stdout + tested.stderr
+
+
 def test_each_alert_fires_on_what_it_is_for(tmp_path: Path) -> None:
     shutil.copy(MONITORING / "alerts.yml", tmp_path)
     shutil.copy(Path(__file__).with_name("alerts_test.yml"), tmp_path)
-    words = ["promtool", "test", "rules", str(tmp_path / "alerts_test.yml")]
-    tested = subprocess.run(words, capture_output=True, text=True, check=False)
-    assert tested.returncode == 0, tested.stdout + tested.stderr
+    run_promtool_test(tmp_path / "alerts_test.yml")
+
+
+@pytest.mark.parametrize(
+    ("up", "ready", "share"),
+    [
+        pytest.param("111", "111", 1, id="all serve"),
+        pytest.param("111", "110", 2 / 3, id="one does not serve"),
+        pytest.param("110", "11", 2 / 3, id="one is down"),
+        pytest.param("11", "11", 2 / 3, id="one is not among the targets"),
+        pytest.param("1110", "111", 3 / 4, id="one is down and has never joined"),
+    ],
+)
+def test_the_tile_of_serving_nodes_is_green_only_while_all_serve(
+    tmp_path: Path, up: str, ready: str, share: float
+) -> None:
+    (tile,) = (panel for panel in dashboard()["panels"] if panel["title"] == "Serving nodes")
+    steps = tile["fieldConfig"]["defaults"]["thresholds"]["steps"]
+    assert steps == [{"color": "red", "value": None}, {"color": "green", "value": 1}]
+    series = [
+        {"series": f'{name}{{job="ottla",instance="{node}"}}', "values": value}
+        for name, values in (("up", up), ("ottla_ready", ready), ("ottla_cluster_http_nodes", "3" * len(ready)))
+        for node, value in enumerate(values)
+    ]
+    query = {"expr": tile["targets"][0]["expr"], "exp_samples": [{"labels": "{}", "value": share}]}
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
+    (tmp_path / "tile.yml").write_text(json.dumps({"tests": [test]}), encoding="utf-8")
+    run_promtool_test(tmp_path / "tile.yml")
 
 
 def test_promtool_reports_no_problems(own_cluster: LocalCluster) -> None:
