@@ -4,9 +4,9 @@ ARG PYTHON_IMAGE=python:3.14-slim
 # This stage has no sources, so a change of the code neither repeats it nor changes its large layer.
 FROM ${PYTHON_IMAGE} AS dependencies
 # Existing volumes belong to these ids: never change them.
+# The user is also in group 0, because a tmpfs takes the mode of the folder at which it is mounted, but belongs to root.
 RUN groupadd --system --gid 999 ottla \
- && useradd --system --uid 999 --gid 999 --home-dir /var/lib/ottla --create-home ottla \
- && chmod 750 /var/lib/ottla
+ && useradd --system --uid 999 --gid 999 --groups 0 --home-dir /var/lib/ottla --create-home ottla
 # Many health checks of Kafka's containers call `nc -z`.
 RUN apt-get update -qq \
  && apt-get install -qq -y --no-install-recommends netcat-openbsd >/dev/null \
@@ -54,7 +54,8 @@ RUN mkdir -p /etc/confluent/docker && cd /etc/confluent/docker \
  && ln -sf bash /bin/sh
 ENV BASH_ENV=/etc/ottla/bash-env
 # Kafka's scripts and data folders, where the images of Confluent, Apache, Bitnami and wurstmeister have them.
-# A new volume takes the owner of the folder at which it is mounted.
+# A new volume takes the owner and mode of the folder at which it is mounted. Group 0 may write to all data folders,
+# because OpenShift runs an image under an arbitrary user id in that group.
 RUN set -e; \
     tools=$(python -c 'from ottla.cli.kafka import TOOLS; print(*TOOLS)'); \
     for folder in /usr/bin /opt/kafka/bin /opt/bitnami/kafka/bin; do \
@@ -64,11 +65,11 @@ RUN set -e; \
         ln -s /usr/local/lib/ottla/kafka-tool $folder/$tool.sh; \
       done; \
     done; \
-    install -d -o ottla -g ottla /var/lib/kafka /bitnami /bitnami/kafka /kafka; \
-    install -d -o ottla -g ottla -m 750 /var/lib/kafka/data /bitnami/kafka/data /kafka/data /kafka/kafka-logs \
-      /tmp/kraft-combined-logs /tmp/kafka-logs
-# Kubernetes can check `runAsNonRoot` only for a number.
-USER 999:999
+    install -d -o ottla -g 0 -m 775 /var/lib/kafka /bitnami /bitnami/kafka /kafka; \
+    install -d -o ottla -g 0 -m 770 /var/lib/ottla /var/lib/kafka/data /bitnami/kafka/data /kafka/data \
+      /kafka/kafka-logs /tmp/kraft-combined-logs /tmp/kafka-logs
+# Kubernetes can check `runAsNonRoot` only for a number. With a group after it, the user would lose its other groups.
+USER 999
 WORKDIR /var/lib/ottla
 VOLUME /var/lib/ottla
 ENV OTTLA_LOG_DIR=/var/lib/ottla

@@ -120,7 +120,13 @@ class NotCachedError(Exception):
 def write_permission_advice() -> str:
     """Say how to make a data directory writable. A container's user is known to its host only by number."""
     user_id = os.getuid()
-    return (
+    advice = (
         f"the node runs with user id {user_id}. Give that user the folder (`sudo chown -R {user_id} FOLDER`, on the "
         "host if it is a bind mount), or use another folder"
     )
+    if 0 not in (os.getgid(), *os.getgroups()):
+        advice += (
+            '. For a new volume or a tmpfs in Ottla\'s image, add group 0 instead: `group_add: ["0"]` in a compose '
+            "file, or `--group-add 0` for `docker run`"
+        )
+    return advice

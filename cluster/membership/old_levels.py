@@ -18,6 +18,7 @@ from ottla.kraft.raft.membership import NOBODY, Membership
 from ottla.kraft.raft.messages import EntryKind
 from ottla.kraft.store import peek
 from ottla.storage.disk import Disk
+from ottla.storage.errors import DataDirectoryError, write_permission_advice
 
 TIMEOUT_S = 1.0
 _CURRENT_LEVEL = re.compile(r"the metadata level (\d+) cannot be lowered")
@@ -29,9 +30,12 @@ def refuse_old_directory(disk: Disk) -> None:
     A node that is still copying an old log also has such a level. But it was admitted at a supported one, so the part
     that it has copied does not list its directory as a member yet.
 
-    Raises UnsupportedMetadataLevelError, UnreadableFileError, OSError.
+    Raises UnsupportedMetadataLevelError, DataDirectoryError (another user's files), UnreadableFileError, OSError.
     """
-    stored = peek(disk)
+    try:
+        stored = peek(disk)
+    except PermissionError as error:
+        raise DataDirectoryError(f"the data directory is not readable: {error}; {write_permission_advice()}") from error
     level = records.level_of(stored.snapshot_data) if stored.snapshot else 0
     membership = stored.snapshot.membership if stored.snapshot else NOBODY
     for entry in stored.entries:

@@ -65,9 +65,10 @@ def test_the_image_has_the_user_of_existing_volumes_and_working_libraries(checko
     archive = f"{NAME}-image-{run(checkout, 'docker', 'version', '--format', '{{.Server.Arch}}').strip()}.tar.gz"
     assert verified_files(checkout / "dist") == {*PACKAGES, archive}
     image = run(checkout, "docker", "load", "--quiet", "--input", f"dist/{archive}").split()[-1]
-    assert json.loads(run(checkout, "docker", "image", "inspect", image))[0]["Config"]["User"] == "999:999"
+    assert json.loads(run(checkout, "docker", "image", "inspect", image))[0]["Config"]["User"] == "999"
     start = ("docker", "run", "--rm", "--network", "none", "--entrypoint")
-    assert run(checkout, *start, "stat", image, "--format", "%u:%g", "/var/lib/ottla") == "999:999\n"
+    assert run(checkout, *start, "id", image) == "uid=999(ottla) gid=999(ottla) groups=999(ottla),0(root)\n"
+    assert run(checkout, *start, "stat", image, "--format", "%u:%g %a", "/var/lib/ottla") == "999:0 770\n"
     assert run(checkout, *start, "python", image, "-c", TRIMMED_LIBRARIES) == "b'zstd' True\n"
 
 
