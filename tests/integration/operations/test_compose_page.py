@@ -1,5 +1,5 @@
-"""Follows docs/guides/compose.md: the start, a service of another project, an upgrade, a lost volume, and more nodes.
-The same cluster serves the start of docs/guides/kafka.md.
+"""Follows docs/guides/compose.md: the start, a service of another project, a second cluster, an upgrade, a lost volume,
+and more nodes. The same cluster serves the start of docs/guides/kafka.md.
 """
 
 import os
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.operations.compose import COMMAND_S, Compose, docker, removed_afterwards
+from tests.integration.operations.compose import COMMAND_S, ROOT, Compose, docker, removed_afterwards
 from tests.support.security_page import blocks
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "compose-v2"), pytest.mark.timeout(900)]
@@ -49,6 +49,25 @@ def run_service_with_topic_file(compose: Compose, folder: Path) -> None:
     assert "~ topic orders: partitions 1 -> 6" in log
 
 
+def run_second_cluster(first: Compose, folder: Path) -> None:
+    """Only the page's file separates the clusters, so the commands get neither a project nor an address from here."""
+    heading, second = "Two clusters side by side", Compose("ottla-page-second", "127.0.0.70")
+    (variables,) = blocks(PAGE, heading, "ini")
+    (script,) = blocks(PAGE, heading, "sh")
+    file = folder / "second.env"
+    file.write_text(variables.replace("second", second.project).replace("127.0.0.2", second.host), encoding="utf-8")
+    try:
+        command = ["bash", "-ec", script.replace(file.name, str(file))]
+        subprocess.run(command, cwd=ROOT, stdin=subprocess.DEVNULL, timeout=COMMAND_S, check=True)
+        for compose, records in ((first, "apple\nbanana\n"), (second, "cherry\n")):
+            read = ["consume", "orders", "--from-beginning", "--exit", "--bootstrap", f"{compose.host}:19091"]
+            assert (
+                subprocess.check_output([sys.executable, "-m", "ottla", *read], timeout=COMMAND_S, text=True) == records
+            )
+    finally:
+        second("down", "-v")
+
+
 def test_the_commands_of_the_page_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (line,) = blocks(KAFKA_PAGE, "A cluster at localhost:9092", "ini")
     name, value = line.strip().split("=")
@@ -66,6 +85,7 @@ def test_the_commands_of_the_page_work(tmp_path: Path, monkeypatch: pytest.Monke
         finally:
             docker(*own_project, "down")
 
+        run_second_cluster(compose, tmp_path)
         run_service_with_topic_file(compose, tmp_path)
 
         assert follow(compose, "Kafka's tools without Java", KAFKA_PAGE).endswith("\nhello\n")
