@@ -8,6 +8,10 @@ from ottla.errors import ErrorCode
 
 COUNTED_ITEMS_MAX = 200
 """The listeners look for errors in this many items of a response, so that a long one costs little time."""
+BELOW_ACKS_ALL_KEY = "ottla.produces.below.acks.all"
+"""Kafka's DescribeConfigs returns a topic's `produces_below_acks_all` under this key. A chaos test reads it there,
+because the Kafka listener is the only one that it can reach in every cluster.
+"""
 
 
 class TopicCounters:
@@ -17,12 +21,14 @@ class TopicCounters:
 
     __slots__ = (
         "bytes_in", "bytes_out", "failed_fetches", "failed_produces",
-        "fetches", "produces", "records_in", "records_out",
+        "fetches", "produces", "produces_below_acks_all", "records_in", "records_out",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.produces = self.failed_produces = self.records_in = self.bytes_in = 0
         self.fetches = self.failed_fetches = self.records_out = self.bytes_out = 0
+        self.produces_below_acks_all = 0
+        """The appends with acks=0 or acks=1. Only clients make those: a node's own writes wait for all replicas."""
 
     def add(self, other: "TopicCounters") -> None:
         """Add the counts of another instance."""
@@ -52,6 +58,10 @@ class TrafficCounters:
         created.
         """
         return self.topics.get(topic, self.others)
+
+    def produces_below_acks_all(self, topic: str) -> int:
+        """Return that count of a topic, without creating an entry for it."""
+        return self.topics[topic].produces_below_acks_all if topic in self.topics else 0
 
     def retain_topics(self, topics: Container[str]) -> None:
         """Drop all other topics. The dropped counts stay in the total."""

@@ -286,6 +286,7 @@ class ProduceService:
             return self._refused(produced, error)
         counters = self.traffic.served(request.topic)
         counters.produces += 1
+        counters.produces_below_acks_all += acks != ACKS_ALL
         counters.records_in += appended.end_offset - appended.base_offset
         counters.bytes_in += len(request.batches)
         produced.appended_ns = perf_counter_ns()

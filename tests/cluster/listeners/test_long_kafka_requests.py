@@ -8,6 +8,7 @@ from uuid import UUID
 
 import pytest
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop import yield_budget
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
@@ -127,7 +128,7 @@ def _deleting(handler: Any) -> Awaitable[object]:
 
 def _setting(handler: Any) -> Awaitable[object]:
     wanted = tuple(AlterConfigsResource(resource_type=99, resource_name=f"t{each}") for each in range(MANY))
-    return KafkaConfigs(handler, 1, {}).alter(CLIENT, AlterConfigsRequest(resources=wanted))
+    return KafkaConfigs(handler, 1, {}, TrafficCounters()).alter(CLIENT, AlterConfigsRequest(resources=wanted))
 
 
 def _looking_up(handler: Any) -> Awaitable[object]:

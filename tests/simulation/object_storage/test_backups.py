@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from ottla.client import cluster_check
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.groups import coordinators
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
 from ottla.cluster.object_storage.leaders import uploads
@@ -373,7 +374,7 @@ async def test_a_restored_topic_that_becomes_compacted_keeps_its_tombstones() ->
 
 async def test_a_client_that_replaces_all_broker_settings_leaves_the_backup_on() -> None:
     async with backed_up_cluster() as cluster:
-        change = KafkaConfigs(cluster.broker.admin, 1, {})._replacing_change((), CLUSTER)
+        change = KafkaConfigs(cluster.broker.admin, 1, {}, TrafficCounters())._replacing_change((), CLUSTER)
         assert cluster.broker.image.cluster_config.keys() - set(change.unset) == {"remote.storage.url"}
 
 

@@ -5,8 +5,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
 
+from ottla.cluster.counters import BELOW_ACKS_ALL_KEY, TrafficCounters
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.listeners.kafka.apis.config_entries import STATIC_SOURCE, STRING, is_known, shown
+from ottla.cluster.listeners.kafka.apis.config_entries import LONG, STATIC_SOURCE, STRING, is_known, shown
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
@@ -56,10 +57,11 @@ class KafkaConfigs:
     `own` is this node's startup configuration as text by key, which is shown as read-only.
     """
 
-    def __init__(self, admin: AdminService, node_id: int, own: Mapping[str, str]) -> None:
+    def __init__(self, admin: AdminService, node_id: int, own: Mapping[str, str], traffic: TrafficCounters) -> None:
         self._admin = admin
         self._node_id = node_id
         self._static_config = own
+        self._traffic = traffic
 
     async def describe(self, client: Client, request: DescribeConfigsRequest) -> DescribeConfigsResponse:
         """Answer DescribeConfigs."""
@@ -77,6 +79,10 @@ class KafkaConfigs:
             result.error_code, result.error_message = error.code, str(error)
             return result
         keys = requested.configuration_keys
+        # Only on request, because tools copy and compare all settings of a topic.
+        if resource.type == ResourceType.TOPIC and keys and BELOW_ACKS_ALL_KEY in keys:
+            count = str(self._traffic.produces_below_acks_all(resource.name))
+            entries.append(_read_only(BELOW_ACKS_ALL_KEY, count, LONG))
         result.configs = tuple(entry for entry in entries if not keys or entry.name in keys)
         return result
 
@@ -88,9 +94,7 @@ class KafkaConfigs:
             retention_ms = broker_value(self._admin.settings_layers(resource), "log.retention.ms")
             hours = -1 if retention_ms < 0 else math.ceil(retention_ms / HOUR_MS)
             entries += [
-                DescribeConfigsResourceResult(
-                    name=key, value=value, read_only=True, config_source=STATIC_SOURCE, config_type=STRING
-                )
+                _read_only(key, value, STRING)
                 for key, value in (*self._static_config.items(), ("log.retention.hours", str(hours)))
             ]
         return entries
@@ -212,6 +216,12 @@ class KafkaConfigs:
         except OttlaError as error:
             return ListConfigResourcesResponse(error_code=error.code)
         return ListConfigResourcesResponse(config_resources=resources)
+
+
+def _read_only(key: str, value: str, config_type: int) -> DescribeConfigsResourceResult:
+    return DescribeConfigsResourceResult(
+        name=key, value=value, read_only=True, config_source=STATIC_SOURCE, config_type=config_type
+    )
 
 
 def _resource(kind: int, name: str) -> ConfigResource:

@@ -179,7 +179,7 @@ def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi
     offsets = KafkaOffsets(services.offsets, services.delete_records, services.partitions)
     topics = KafkaTopics(services.admin)
     producers = KafkaProducers(services.producer_ids, services.partitions, services.transactions)
-    configs = KafkaConfigs(services.admin, services.config.node_id, _own_config(services))
+    configs = KafkaConfigs(services.admin, services.config.node_id, _own_config(services), services.produce.traffic)
     leadership = KafkaLeadership(services.admin)
     info = KafkaClusterInfo(services.admin, services.quorum, services.log_dir, services.authorizer)
     acls, users = KafkaAcls(services.acls), KafkaScramUsers(services.users)
