@@ -195,6 +195,16 @@ class KillAimed(HistoryEvent, frozen=True, tag="kill-aimed"):
     """What the user can change, so that the kill lands."""
 
 
+class AcksCounted(HistoryEvent, frozen=True, tag="acks-counted"):
+    """A node was asked how many writes to a topic it has accepted with acks=0 or acks=1 since its start."""
+
+    node: int
+    topic: str
+    count: int | None
+    """None if the request has failed, or if the node has no such count."""
+    error: str = ""
+
+
 class AppFinished(HistoryEvent, frozen=True, tag="app-finished"):
     """The app has had its time to finish all records, after the last fault."""
 
@@ -395,7 +405,7 @@ _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
     | AppRecordSent | AppResultSeen | AppLogged | HandlerOp | AppFinished | WarningRaised | TopicDescribed
     | TransactionOp | CommittedPollOp | DeleteRecordsOp | TransactionsFinished
-    | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished | ReadOp | KillAimed
+    | ShareFetchOp | ShareAcknowledgeOp | StartOffsetObserved | SharesFinished | ReadOp | KillAimed | AcksCounted
 )  # fmt: skip
 
 

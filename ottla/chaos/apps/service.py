@@ -20,6 +20,7 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
 
+from ottla.chaos.apps.acks import record_acks_counts
 from ottla.chaos.apps.backlog import Backlog
 from ottla.chaos.apps.commands import IdCommand
 from ottla.chaos.apps.groups import GroupSearch
@@ -139,6 +140,7 @@ class ServiceUnderTest:
         """Create missing topics, start the inputs, and wait until the service works. Raises OttlaError."""
         for topic in self.topics:
             await self._find_or_create(topic, partitions, replicas)
+        await self.read_acks_counts()
         await self.instances.open(self._target)
         connected = asyncio.Event()
         self._tasks, self._running = tasks, tasks.create_task(self._run(connected))
@@ -265,8 +267,14 @@ class ServiceUnderTest:
     async def wait_for_recovery(self) -> bool:
         self._has_stalled = self._has_stalled or not await self._catch_up(1)
         if self._has_stalled:
-            self._warn(f"The service had not recovered after {self._timeout_s:g} s, so no further fault was injected.")
+            self._warn(
+                f"The service had not recovered after {self._timeout_s:g} s, so no further fault was injected. If it "
+                "needs longer, raise `recovery_seconds` in [guarantees]."
+            )
         return not self._has_stalled
+
+    async def read_acks_counts(self) -> None:
+        await record_acks_counts(self._target, self._result_topics, self._recorder)
 
     async def wait_for_moment(self, moment: FaultMoment) -> bool:
         obstacle, is_too_fast = "the service's group is unknown", False
@@ -453,6 +461,7 @@ class ServiceUnderTest:
         if self.ledger.probes < PROBES_MIN and not self.ledger.waiting:
             raise ChaosError(f"after the last fault, {self._input.failure or 'too few inputs were accepted'}")
         committed = await self._wait_for_quiet_period()
+        await self.read_acks_counts()
         if self._topic_results.without_id:
             self._warn(f"Some results were ignored: {self._topic_results.without_id}.")
         self._recorder.record(AppFinished(self._recorder.now(), committed=committed))

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla.chaos.checkers.acks import ServiceAcks
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.downtime import AFTERMATH_S, Gap, Wait, find_gaps
 from ottla.chaos.checkers.host import host_delay_s, host_delayed_wait
@@ -19,6 +20,7 @@ CAUSES = {
         "The service commits or acknowledges a record before it has processed it, perhaps with auto-commit.",
         "It does not wait for the acknowledgement of a send, or for another thread, before it commits.",
         "It catches an error and goes on, or gives up after retries. Name a dead-letter topic in `dead_letters`.",
+        "It stores the id, dies before it sends, and then skips the redelivery as a duplicate.",
     ),
     "duplicate-effect": (
         "The effect is not idempotent, but records are delivered again after a crash. Store each id with its effect.",
@@ -63,7 +65,11 @@ class ServiceOutcome(msgspec.Struct, frozen=True):
     """For each fault of the verdict, the number of inputs that it met without their results."""
     pauses: list[Gap]
     possible_causes: dict[str, tuple[str, ...]]
-    """For the name of each anomaly that was found."""
+    """For the name of each anomaly that was found, the most likely first."""
+
+    def has_cause(self, text: str) -> bool:
+        """Return whether a text is among the causes, so that no warning needs to repeat it."""
+        return any(text in causes for causes in self.possible_causes.values())
 
     def figures(self) -> str:
         """Return sentences about what is legal but worth knowing."""
@@ -104,6 +110,7 @@ class ServiceChecker:
             if sent.id in ledger.finished:
                 self._finished_in[sent.partition].append(sent)
         self._name = f"`{app.service}`" if app.service else "the service"
+        self.acks = ServiceAcks(history, app.results.topic)
         self._pauses = list(self._measure_pauses())
         self._repeated = list(self._find_repeated())
         self._in_flight = self._count_in_flight()
@@ -318,7 +325,9 @@ class ServiceChecker:
 
     def outcome(self, anomalies: Sequence[Anomaly]) -> ServiceOutcome:
         """Return the figures for the verdict."""
-        causes = CAUSES | ({"unhandled": CAUSES_OF_LOST_REQUESTS + CAUSES["unhandled"]} if self._app.input else {})
+        of_loss = (*(CAUSES_OF_LOST_REQUESTS if self._app.input else ()), *CAUSES["unhandled"])
+        at_node = any(anomaly.name == "unhandled" and anomaly.fault and anomaly.fault.nodes for anomaly in anomalies)
+        causes = CAUSES | {"unhandled": self.acks.among_causes(of_loss, is_at_node_fault=at_node)}
         return ServiceOutcome(
             inputs=len(self._acknowledged),
             repeated=len(self._repeated),

@@ -76,6 +76,14 @@ class Verdict(msgspec.Struct, frozen=True):
     downtime: list[ClientDowntime]
     service: ServiceOutcome | None = None
 
+    def affected_ids(self, name: str, limit: int) -> str:
+        """Return a line with the first ids of the inputs that have an anomaly, or "" if it has no ids."""
+        ids = [each for anomaly in self.anomalies if anomaly.name == name for each in anomaly.ids][:limit]
+        if not ids:
+            return ""
+        kind, others = "Lost" if name == "unhandled" else "Affected", (self.checks[name] or 0) - len(ids)
+        return f"{kind} ids: {', '.join(ids)}" + f" and {others:,} more" * (others > 0)
+
 
 def judge_history(history: History) -> Verdict:
     """Return the verdict. An anomaly fails a test even if it is incomplete; only a complete test can pass."""
@@ -83,7 +91,7 @@ def judge_history(history: History) -> Verdict:
     service = ServiceChecker(history) if history.run.scenario.service else None
     # All other doubts follow from the end of an incomplete test.
     doubts = [f"The test was not completed: {aborted.reason}." for aborted in history.of_type(RunAborted)]
-    doubts = doubts or [*_doubts(history, downtime), *(service.doubts() if service else ())]
+    doubts = doubts or list(_doubts(history, downtime, service))
     anomalies = [
         *(service.anomalies() if service else ()),
         *check_log(history),
@@ -129,20 +137,22 @@ def judge_history(history: History) -> Verdict:
             f"librdkafka timed out, so the check for duplicates skipped {counted(len(unprotected), 'record')}."
         )
     warnings += _scenario_warnings(history, has_passed=result == "pass")
+    warnings += service.acks.warnings() if service and result == "pass" else ()
     checks = {name: counts.get(name, None if name in unused else 0) for name in CHECKS}
     longest = max((gap for client in downtime for gap in client.gaps), key=lambda gap: gap.seconds, default=None)
+    outcome = service.outcome(anomalies) if service else None
     return Verdict(
         result=result,
         explanation=explanation,
         weak_settings=[] if result == "inconclusive" else describe_weak_settings(history, anomalies),
-        warnings=warnings + doubts,
+        warnings=warnings + [doubt for doubt in doubts if not (outcome and outcome.has_cause(doubt))],
         acknowledged=acknowledged,
         checks=checks,
         anomalies=examples,
         longest_gap=longest,
         faults=faults,
         downtime=downtime,
-        service=service.outcome(examples) if service else None,
+        service=outcome,
     )
 
 
@@ -195,8 +205,10 @@ def _observed_anomalies(history: History) -> Iterator[Anomaly]:
         yield Anomaly(violation.name, violation.time, violation.text, (), host_explains, in_warm_up=in_warm_up)
 
 
-def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[str]:
+def _doubts(history: History, downtime: Sequence[ClientDowntime], service: ServiceChecker | None) -> Iterator[str]:
     """Return the reasons why the absence of anomalies proves nothing."""
+    if service and (finding := service.acks.finding()):
+        yield finding
     yield from doubts_about_round(history)
     yield from doubts_about_kills(history)
     yield from doubts_about_sends(history, downtime)
@@ -222,6 +234,8 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
         yield f"The last send of {failed.client} to partition {failed.partition} failed: {failed.error}."
     if not history.of_type(FinalRead):
         yield "The log was not read at the end, so lost records may have gone unnoticed."
+    if service:
+        yield from service.doubts()
 
 
 def _doubts_about_faults(history: History) -> Iterator[str]:

@@ -30,6 +30,10 @@ class TestedService(Protocol):
         """Wait until the service has caught up since the last fault. Returns False if it has stalled."""
         ...
 
+    async def read_acks_counts(self) -> None:
+        """Record the nodes' counts of results with acks below all, which a restart of a node resets."""
+        ...
+
     async def wait_for_moment(self, moment: FaultMoment) -> bool:
         """Keep the service busy, and return at that moment. Returns False, with a warning, if it was not observed."""
         ...
@@ -174,7 +178,11 @@ class Nemesis:
 
     async def _aim(self, fault: PlannedFault) -> PlannedFault:
         """Wait until the fault would meet a service at work. Returns it without its moment if that has not come."""
-        if self._service is None or (fault.moment and await self._service.wait_for_moment(fault.moment)):
+        if self._service is None:
+            return fault
+        # This comes first, because nothing may delay a fault once its moment has come.
+        await self._service.read_acks_counts()
+        if fault.moment and await self._service.wait_for_moment(fault.moment):
             return fault
         await self._service.build_backlog()
         return fault._replace(moment=None)

@@ -25,7 +25,7 @@ from ottla.chaos.history import (
 from ottla.chaos.report.failovers import Failover, FailoverFinder
 from ottla.chaos.report.legend import add_legend, add_logo
 from ottla.chaos.report.markup import add_element, typeset
-from ottla.chaos.report.service import add_ids_and_log, add_possible_causes
+from ottla.chaos.report.service import add_ids_and_causes, add_ids_and_log
 from ottla.chaos.report.timeline import TimelineDrawing
 from ottla.chaos.scenario_files import scenario_text
 from ottla.common.wording import counted
@@ -83,7 +83,10 @@ class ReportPage:
         body.append(self._main)
         self._add_verdict()
         if self._verdict.service is not None:
-            # The ids and logs of a service's anomalies would push the timeline out of sight.
+            if self._verdict.service.possible_causes:
+                self._add_heading("What went wrong", "The anomalies below the timeline have more ids, and log lines.")
+                add_ids_and_causes(self._section, self._verdict, self._verdict.service)
+            # The logs of a service's anomalies would push the timeline out of sight.
             self._add_timeline()
             self._add_anomalies()
             self._add_service_faults(self._verdict.service)
@@ -146,7 +149,6 @@ class ReportPage:
             if is_first := anomaly.name != name:
                 name = anomaly.name
                 add_element(self._section, "h3", f"{name}: {self._verdict.checks[name]:,} found")
-                add_possible_causes(self._section, self._verdict, name)
             details = add_element(self._section, "details")
             if is_first:
                 details.set("open", "")

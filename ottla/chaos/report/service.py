@@ -4,20 +4,26 @@ import re
 from xml.etree.ElementTree import Element
 
 from ottla.chaos.checkers.anomaly import Anomaly
+from ottla.chaos.checkers.services import ServiceOutcome
 from ottla.chaos.checkers.verdict import Verdict
 from ottla.chaos.history import AppLogged, History
 from ottla.chaos.report.markup import add_element
 
 IDS_MAX = 200
+FIRST_IDS = 20
+"""So few are shown above the timeline that it stays in sight."""
 MENTIONS_MAX = 20
 LINES_AROUND, AROUND_S = 8, 3.0
 """The most lines, and the longest time, that are shown on each side of a fault."""
 
 
-def add_possible_causes(parent: Element, verdict: Verdict, anomaly_name: str) -> None:
-    """Append the usual causes, if this is an anomaly of a service."""
-    if verdict.service is not None and (causes := verdict.service.possible_causes.get(anomaly_name)):
-        add_element(parent, "p", "The test cannot see the cause. These are the usual ones:", "faint")
+def add_ids_and_causes(parent: Element, verdict: Verdict, service: ServiceOutcome) -> None:
+    """Append the first ids and the likely causes for each name of the service's anomalies."""
+    for name, causes in service.possible_causes.items():
+        add_element(parent, "h3", f"{name}: {verdict.checks[name]:,} found")
+        if ids := verdict.affected_ids(name, FIRST_IDS):
+            add_element(parent, "p", ids)
+        add_element(parent, "p", "Likely causes:")
         items = add_element(parent, "ul")
         for cause in causes:
             add_element(items, "li", cause)

@@ -10,6 +10,7 @@ from ottla.chaos.targets.ports import PartitionLayout
 from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.client import METADATA_VERSION, TRANSACTION_KEY, KafkaClient, metadata_request
 from ottla.client.kafka.errors import raise_for_code
+from ottla.cluster.counters import BELOW_ACKS_ALL_KEY
 from ottla.wire.messages import create_topics, delete_records, describe_configs, describe_quorum
 from ottla.wire.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
 from ottla.wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
@@ -93,11 +94,20 @@ class KafkaTargetAdmin(KafkaClient):
         raise_for_code(result.error_code, result.error_message, f"topic {topic}")
 
     async def topic_config(self, topic: str) -> dict[str, str]:
+        return await self._describe_topic(await self._responding_node(), topic, None, CHANGE_TIMEOUT_MS / 1000)
+
+    async def produces_below_acks_all(self, node: int, topic: str) -> int | None:
+        values = await self._describe_topic(node, topic, (BELOW_ACKS_ALL_KEY,), QUERY_TIMEOUT_S)
+        return int(values[BELOW_ACKS_ALL_KEY]) if BELOW_ACKS_ALL_KEY in values else None
+
+    async def _describe_topic(
+        self, node: int, topic: str, keys: tuple[str, ...] | None, timeout_s: float
+    ) -> dict[str, str]:
         resource = describe_configs.DescribeConfigsResource(
-            resource_type=TOPIC_RESOURCE, resource_name=topic, configuration_keys=None
+            resource_type=TOPIC_RESOURCE, resource_name=topic, configuration_keys=keys
         )
         request = describe_configs.DescribeConfigsRequest(resources=(resource,))
-        (result,) = (await self._call_any(request, describe_configs.DescribeConfigsResponse, 2)).results
+        (result,) = (await self.call(node, request, describe_configs.DescribeConfigsResponse, 2, timeout_s)).results
         raise_for_code(result.error_code, result.error_message, f"topic {topic}")
         return {entry.name: entry.value for entry in result.configs if entry.value is not None}
 

@@ -313,6 +313,9 @@ class _SimulatedAdmin:
         layers = config_layers(broker.image, topic=topic, node_id=broker.node_id, static=broker.config.static)
         return {key: layers.topic_value(key)[0] for key in TOPIC_KEYS}
 
+    async def produces_below_acks_all(self, node: int, topic: str) -> int | None:
+        return self._broker(node).produce.traffic.produces_below_acks_all(topic)
+
     async def delete_topic(self, topic: str) -> None:
         await self._admin.delete_topic(topic)
 

@@ -9,6 +9,8 @@ from ottla.chaos.history import History
 from ottla.chaos.report.files import PAGE, write_reports
 from ottla.cli import common
 
+IDS_MAX = 10
+
 
 def judge_and_report(history: History, out: Path | None, *, json: bool) -> int:
     """Judge a history, write the reports to `out`, print the verdict, and return the exit code."""
@@ -30,9 +32,11 @@ def judge_and_report(history: History, out: Path | None, *, json: bool) -> int:
 
 def _service_lines(verdict: Verdict, service: ServiceOutcome) -> Iterator[str]:
     firsts = list({anomaly.name: anomaly for anomaly in reversed(verdict.anomalies)}.values())[::-1]
+    if firsts and (ids := verdict.affected_ids(firsts[0].name, IDS_MAX)):
+        yield ids
+    if firsts and (causes := service.possible_causes.get(firsts[0].name)):
+        yield from ("Likely causes:", *(f"  - {cause}" for cause in causes))
     for anomaly in firsts[1:]:
         yield f"Also {anomaly.name}: {anomaly.text}."
-    if firsts and (causes := service.possible_causes.get(firsts[0].name)):
-        yield from ("Possible causes:", *(f"  - {cause}" for cause in causes))
     if verdict.faults:
         yield service.figures()

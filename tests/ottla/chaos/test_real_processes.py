@@ -161,6 +161,7 @@ def test_a_service_with_transactions_passes_with_the_kafka_protocol_alone(
     arguments = [sys.executable, "-m", "ottla", "chaos", "run", f"{tmp_path}/test.toml", "--out", str(tmp_path)]
     verdict = verdict_of([*arguments, "--json", "--yes", "--bootstrap", cluster.nodes[0].kafka], 0)
     assert (verdict["checks"]["duplicate-effect"], verdict["checks"]["effect-order"]) == (0, 0)
+    assert not any("acks" in warning for warning in verdict["warnings"])
     pids = [file.stem for file in tmp_path.glob("*.pid")]
     assert len(pids) >= 3
     states = subprocess.run(["ps", "-o", "state=", "-p", ",".join(pids)], capture_output=True, text=True, check=False)

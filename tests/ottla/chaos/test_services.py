@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Literal
@@ -10,7 +11,7 @@ import pytest
 
 from ottla.chaos.apps.inputs import RecordInput
 from ottla.chaos.checkers.verdict import Verdict, judge_history
-from ottla.chaos.history import History
+from ottla.chaos.history import AcksCounted, History
 from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario_files import parse_scenario
 from ottla.chaos.targets.ports import ChaosTarget, LogLine
@@ -54,6 +55,7 @@ class Billing:
         self._mistake, self._work_s, self._starts = mistake, work_s, 0
         self.task: asyncio.Task[None] | None = None
         self.payments = [b"old"]
+        self.acks: Literal["all", "leader"] = "all"
         self.publish_every_s = 0.0
         """How often the command's view of the payments is renewed."""
         self._view, self._view_at = b"", -math.inf
@@ -86,7 +88,7 @@ class Billing:
         if self._mistake == "does nothing" or (self._mistake == "hangs" and self._starts > 1):
             await asyncio.Event().wait()
         consumer = await Consumer(self._bootstrap, group_id="billing", enable_auto_commit=False).start()
-        producer = await Producer(self._bootstrap).start()
+        producer = await Producer(self._bootstrap, acks=self.acks).start()
         try:
             consumer.assign(await consumer.partitions_of("orders"))
             queue = asyncio.Queue[ConsumerRecord]()
@@ -179,6 +181,26 @@ def test_a_correct_service_passes(keys: str) -> None:
 def test_a_mistake_is_found(mistake: Mistake, keys: str, anomaly: str) -> None:
     verdict = verdict_on(Billing(mistake), keys)
     assert (verdict.result, {anomaly.name for anomaly in verdict.anomalies}) == ("fail", {anomaly}), verdict.explanation
+    assert any("raise `recovery_seconds`" in warning for warning in verdict.warnings) == (mistake == "hangs")
+
+
+def test_a_service_with_acks_1_cannot_pass_although_a_kill_resets_the_counts() -> None:
+    class Repaired(Billing):
+        async def perform(self, action: Action, instance: str) -> None:
+            self.acks = "all" if self._starts else "leader"
+            await super().perform(action, instance)
+
+    async def run() -> History:
+        faults = 'faults = [{kinds = ["kill"], roles = ["app"], at = 1}, {kinds = ["kill"], roles = ["all"], at = 5}]'
+        scenario = parse_scenario(re.sub("faults = .*", faults, SCENARIO) + RECORDS + TO_TOPIC, seed=1)
+        test = ChaosRun(scenario, SimulatedTarget(scenario, 1), "chaos", Repaired())
+        await test.execute({})
+        return History(test.recorder.events)
+
+    history = simulate(run())
+    assert [reading.count for reading in history.of_type(AcksCounted)[-3:]] == [0, 0, 0]
+    verdict = judge_history(history)
+    assert (verdict.result, verdict.explanation[:16]) == ("inconclusive", "acks=0 or acks=1"), verdict.explanation
 
 
 class AutoCommitting(Billing):
