@@ -212,6 +212,8 @@ class AppFinished(HistoryEvent, frozen=True, tag="app-finished"):
     """The numbers of the records that an `ottla.App` has given up."""
     committed: dict[int, int] = {}
     """The offsets that the group of a service had committed before the quiet period, by partition of its input."""
+    has_kept_members: bool = False
+    """Whether that group is known to still have all members that it had when the outage for failed sends began."""
 
 
 class TransactionWrite(NamedTuple):

@@ -113,6 +113,11 @@ class KafkaAppReader:
 
         return await look_up_in_thread(self._threads, look_up)
 
+    async def members(self, group: str) -> set[str]:
+        ask = partial(self._admin.describe_consumer_groups, [group], request_timeout=LOOKUP_TIMEOUT_S)
+        members = await look_up_in_thread(self._threads, lambda: ask()[group].result().members)
+        return {member.member_id for member in members}
+
     async def committed(self, group: str, partitions: Sequence[TopicPartition]) -> dict[int, int]:
         asked = [ConsumerGroupTopicPartitions(group, [KafkaPartition(*partition) for partition in partitions])]
         ask = partial(self._admin.list_consumer_group_offsets, asked, request_timeout=LOOKUP_TIMEOUT_S)

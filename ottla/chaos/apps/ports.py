@@ -42,6 +42,10 @@ class AppReader(Protocol):
         """Return the names of the cluster's groups."""
         ...
 
+    async def members(self, group: str) -> set[str]:
+        """Return the member ids of a group."""
+        ...
+
     async def committed(self, group: str, partitions: Sequence[TopicPartition]) -> dict[int, int]:
         """Return the offsets of a group, for those partitions of one topic that have one."""
         ...

@@ -58,6 +58,9 @@ class SdkAppReader:
     async def groups(self) -> list[str]:
         return [group.group_id for group in await self._admin.groups()]
 
+    async def members(self, group: str) -> set[str]:
+        return {member.member_id for member in (await self._admin.describe_group(group)).members}
+
     async def committed(self, group: str, partitions: Sequence[TopicPartition]) -> dict[int, int]:
         offsets = await self._admin.group_offsets(group, partitions)
         return {

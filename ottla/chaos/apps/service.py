@@ -108,6 +108,7 @@ class ServiceUnderTest:
         self._had_backlog = False
         """Whether the backlog of the latest aimed fault was large enough to outlast a kill, when the wait ended."""
         self._should_aim_again = False
+        self._members_before_outage: set[str] | None = None
         self._victims: list[str] = []
         """The instances in the order of their next faults."""
         self._has_fault = asyncio.Lock()
@@ -435,6 +436,7 @@ class ServiceUnderTest:
             if isinstance(self._input, RecordInput):
                 paused.push_async_callback(self._perform, "resume", self.instances.names)
                 await self._perform("pause", self.instances.names)
+                self._members_before_outage = await self._members()
                 # The test's own sends must not time out: their duplicates would be blamed on the service.
                 await outage.enter_async_context(self._input.suspended)
                 self._stream_until = 0
@@ -442,6 +444,19 @@ class ServiceUnderTest:
                 await wait_while(lambda: self._input.unanswered, FIRST_RESULT_S, self._recorder)
             evidence = await ProcessFault("kill", "start").take_out(injection, when_down=paused.aclose)
         return evidence and f"{evidence}, to make the service's sends fail"
+
+    async def _members(self) -> set[str] | None:
+        """Return the member ids of the service's group, or None if they are unknown."""
+        try:
+            return await self._reader.members(self.group) if self.group else None
+        except ClientError as error:
+            self._warn(f"The members of {self.group} were not read: {error}.")
+            return None
+
+    async def _has_kept_members(self) -> bool:
+        """Call this after the service has caught up. Until then, the group may still list members that are gone."""
+        before = self._members_before_outage
+        return before is not None and (after := await self._members()) is not None and before <= after
 
     async def _perform(self, action: Action, instances: Sequence[str]) -> None:
         await run_to_their_ends(self.instances.perform(action, name) for name in instances)
@@ -464,7 +479,8 @@ class ServiceUnderTest:
         await self.read_acks_counts()
         if self._topic_results.without_id:
             self._warn(f"Some results were ignored: {self._topic_results.without_id}.")
-        self._recorder.record(AppFinished(self._recorder.now(), committed=committed))
+        has_kept_members = await self._has_kept_members()
+        self._recorder.record(AppFinished(self._recorder.now(), committed=committed, has_kept_members=has_kept_members))
         self._running.cancel()
 
     async def _wait_for_quiet_period(self) -> dict[int, int]:

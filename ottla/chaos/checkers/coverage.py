@@ -62,8 +62,12 @@ def warnings_about_kills(history: History, app: AppWorkload) -> Iterator[str]:
         yield "The service was killed only once. It takes a second kill, just before a commit, to find duplicates."
 
 
-def warnings_about_sends(app: AppWorkload) -> Iterator[str]:
-    """Say why a service that ignores failed sends could pass."""
+def warnings_about_sends(app: AppWorkload, *, has_kept_members: bool = True) -> Iterator[str]:
+    """Say why a service that ignores failed sends could pass.
+
+    An ignored error loses a record only if the consumer can still commit it after the outage. One that has lost its
+    membership cannot, and gets the record again. The plan can predict that only from the session timeout.
+    """
     if not app.outage_s:
         yield (
             "Failed sends are not tested. If the service produces records, set `delivery_timeout_seconds` in [app] "
@@ -74,4 +78,11 @@ def warnings_about_sends(app: AppWorkload) -> Iterator[str]:
             f"An ignored send error may go unnoticed: a consumer whose session ({app.session_timeout_seconds:g} s) "
             "expires during the outage reads its records again. Make the session timeout at least "
             f"{app.outage_s + RECONNECT_S:g} s or lower the delivery timeout, both in the service and in [app]."
+        )
+    elif app.input is None and not has_kept_members:
+        yield (
+            "Failed sends may not have been tested: the test did not see all of the service's consumers stay in their "
+            "group through the outage. A consumer that joins again, as those of `Consume` and `Pull` must, gets its "
+            "records again, which hides an ignored send error. Check in a test of your own that the service does not "
+            "acknowledge or commit a record after a failed send."
         )

@@ -173,7 +173,8 @@ def _untested(history: History, skipped_kinds: Sequence[str]) -> Iterator[str]:
 def _scenario_warnings(history: History, *, has_passed: bool) -> Iterator[str]:
     if has_passed and history.run.scenario.service:
         yield from warnings_about_kills(history, history.run.scenario.service)
-        yield from warnings_about_sends(history.run.scenario.service)
+        has_kept_members = any(end.has_kept_members for end in history.of_type(AppFinished))
+        yield from warnings_about_sends(history.run.scenario.service, has_kept_members=has_kept_members)
     yield from (warning.text for warning in history.of_type(WarningRaised))
 
 

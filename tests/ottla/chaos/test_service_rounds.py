@@ -3,10 +3,12 @@
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
+from ottla.chaos.apps.sdk import SdkAppReader
 from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.plan import plan_faults
@@ -105,13 +107,36 @@ def test_only_the_outage_shows_an_ignored_send_error(
     assert {anomaly.name for anomaly in verdict.anomalies} == anomalies
     assert [fault.role for fault in verdict.faults] == ["app", "app", "leader", *["all"] * bool(outage)]
     assert bool(billing.failed_sends) == bool(outage)
-    assert any("Failed sends are not tested" in warning for warning in verdict.warnings) == (not outage)
+    assert any(warning.startswith("Failed sends") for warning in verdict.warnings) == (not outage)
     if outage:
         plain = (
             replace(each, fails_sends=False) if isinstance(each, FaultInjected) else each for each in events.events
         )
         checks = judge_history(History(plain)).checks
         assert [name for name in ("downtime", "availability", "app-pause") if not checks[name]] == []
+
+
+@pytest.mark.level("ci")
+@pytest.mark.parametrize(
+    ("after", "is_tested"),
+    [({"old", "new"}, True), ({"new"}, False), (ClientError("timed out"), False)],
+    ids=["kept", "replaced", "unknown"],
+)
+def test_the_outage_has_tested_sends_only_if_the_group_has_kept_its_members(
+    after: set[str] | ClientError, is_tested: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ottla.chaos.run.check_supported", lambda *_: None)
+    monkeypatch.setattr(SdkAppReader, "members", AsyncMock(side_effect=[{"old"}, after]))
+    scenario = parse_scenario(RESTART.replace(', "leader"', "") + APP + OUTAGE + LIMITS, seed=1)
+
+    async def run() -> History:
+        test = ChaosRun(scenario, SimulatedTarget(scenario, 1), "chaos", ImpatientBilling(retries=True))
+        await test.execute({})
+        return History(test.recorder.events)
+
+    verdict = judge_history(simulate(run()))
+    assert verdict.result == "pass", verdict.explanation
+    assert any(warning.startswith("Failed sends") for warning in verdict.warnings) != is_tested
 
 
 @pytest.mark.parametrize("seconds", [1, 300])
