@@ -190,7 +190,7 @@ class KillAimed(HistoryEvent, frozen=True, tag="kill-aimed"):
     """The test has tried to kill a service just after a commit, while inputs were waiting."""
 
     outcome: Literal["landed", "missed", "too fast"]
-    """It is "too fast" if the kill missed, and the service never had a backlog that would outlast a kill."""
+    """It is "too fast" if the kill missed, and the service has kept up with the highest rate of inputs."""
     advice: str = ""
     """What the user can change, so that the kill lands."""
 

@@ -30,7 +30,7 @@ SIZE_MIN, SIZE_MAX = 20, 1280
 RATE_MAX = 1000
 """Inputs per second, for a service that is too fast to have a backlog."""
 KEEPS_UP_SHARE = 0.85
-"""A service that finishes this share of them keeps up, because the measured rate varies."""
+"""A service that finishes this share of them keeps up, because the latest results are still on the way."""
 
 
 class Backlog:
@@ -69,13 +69,12 @@ class Backlog:
         """Return whether the service is finishing inputs, and has more of them."""
         return self._is_built and bool(self._finished)
 
-    def outlasts_kill(self) -> bool:
-        """Return whether more inputs wait than the service can finish before a kill takes effect.
+    def has_kept_up(self) -> bool:
+        """Return whether the service has finished inputs at the highest rate, on average since the backlog began.
 
-        If it keeps up with the highest rate, they only seem to wait, because their results are on the way.
+        A small backlog is no evidence of speed: a slow cluster may have acknowledged only a few inputs.
         """
-        keeps_up = self._finished_during_kill >= KEEPS_UP_SHARE * RATE_MAX * KILL_S
-        return self._is_built and not keeps_up and self.size > self._finished_during_kill
+        return self._has_grown and len(self._finished) >= KEEPS_UP_SHARE * self._allowed
 
     def is_after_commit(self, earlier: Mapping[int, int], committed: Mapping[int, int]) -> bool:
         """Return whether a busy partition has committed inputs of the backlog since the `earlier` offsets."""

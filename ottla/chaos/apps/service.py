@@ -105,8 +105,8 @@ class ServiceUnderTest:
         if app.results.command:
             self._query = CommandResults(app.results, IdCommand("results", app.results.service, instances), recorder)
         self._burst, self._backlog_began = FIRST_BURST, 0.0
-        self._had_backlog = False
-        """Whether the backlog of the latest aimed fault was large enough to outlast a kill, when the wait ended."""
+        self._has_kept_up = False
+        """Whether the service was too fast to have a backlog, while the latest aimed fault waited for its moment."""
         self._should_aim_again = False
         self._members_before_outage: set[str] | None = None
         self._victims: list[str] = []
@@ -284,7 +284,7 @@ class ServiceUnderTest:
                 if await self._keep_backlog_until(moment):
                     return True
                 obstacle = f"for {MOMENT_WAIT_S[moment]:g} s, {USUAL_OBSTACLES[moment]}"
-                is_too_fast = not self._had_backlog
+                is_too_fast = self._has_kept_up
             except ClientError as error:
                 obstacle = f"the offsets of {self.group} were not read: {error}"
         self._warn(f"At {self._recorder.now():.0f} s, a fault could not be timed to come {moment}: {obstacle}.")
@@ -298,7 +298,7 @@ class ServiceUnderTest:
         return self._should_aim_again
 
     async def _keep_backlog_until(self, moment: FaultMoment) -> bool:
-        committed, commits, self._had_backlog = await self._committed(), 0, False
+        committed, commits, self._has_kept_up = await self._committed(), 0, False
         self._backlog_began = self._recorder.now()
         while self._recorder.now() < self._backlog_began + MOMENT_WAIT_S[moment]:
             before = self._backlog()
@@ -306,7 +306,7 @@ class ServiceUnderTest:
             await self._input.send_burst(missing)
             earlier, committed = committed, await self._committed()
             backlog = self._backlog()
-            self._had_backlog = backlog.outlasts_kill()
+            self._has_kept_up = backlog.has_kept_up()
             if moment == "during work" and backlog.is_at_work():
                 return True
             if moment == "after a commit" and committed != earlier and backlog.is_commit_far_ahead(committed):
@@ -410,7 +410,7 @@ class ServiceUnderTest:
             if any(self._backlog_began <= sent.start <= killed_at for sent in self.ledger.waiting.values()):
                 attempt = KillAimed(self._recorder.now(), "landed")
             else:
-                attempt = KillAimed(self._recorder.now(), "missed" if self._had_backlog else "too fast", LATE_KILL)
+                attempt = KillAimed(self._recorder.now(), "too fast" if self._has_kept_up else "missed", LATE_KILL)
                 reason = "the service had finished its backlog by then"
             self._recorder.record(attempt)
             self._should_aim_again = bool(reason)

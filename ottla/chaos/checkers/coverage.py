@@ -30,7 +30,7 @@ def missed_kills(history: History) -> Sequence[KillAimed]:
 
 
 def doubts_about_kills(history: History) -> Iterator[str]:
-    """Say what to change if no kill has landed after a commit, although the service had a backlog."""
+    """Say what to change if no kill has landed after a commit, unless the service was too fast for that."""
     attempts = missed_kills(history)
     for attempt in [attempt for attempt in attempts if attempt.outcome == "missed"][-1:]:
         yield (

@@ -80,9 +80,10 @@ def test_a_commit_is_far_ahead_if_its_inputs_outlast_the_start_of_a_kill() -> No
     assert [backlog.is_commit_far_ahead({0: offset}) for offset in (140, 150, 151)] == [False, False, True]
 
 
-def test_a_service_that_keeps_up_with_the_highest_rate_has_no_backlog() -> None:
-    counts = (40, 60), (400, 60), (RATE_MAX, 600)
-    assert [backlog_of(partition).outlasts_kill() for partition in counts] == [True, False, False]
+def test_a_service_has_kept_up_only_if_it_has_finished_the_highest_rate_over_the_whole_time() -> None:
+    counts = (40, 0), (RATE_MAX, 0), (3 * RATE_MAX - 300, 300)
+    assert [backlog_of(partition, age_s=3).has_kept_up() for partition in counts] == [False, False, True]
+    assert not backlog_of((SIZE_MIN, 0), age_s=0.01).has_kept_up()
 
 
 def test_a_result_is_ahead_of_its_commit_until_the_next_offset_is_committed() -> None:
@@ -161,15 +162,17 @@ def test_a_pass_needs_a_kill_after_a_commit_if_the_service_had_a_backlog(
     assert max(fault.repeats for fault in plan_faults(scenario, 1)) == (0 if rule else 3)
 
 
-def test_a_service_whose_offsets_cannot_be_read_is_not_called_too_fast() -> None:
+@pytest.mark.parametrize("error", [ClientError("timed out"), None], ids=["no offsets", "no acknowledged inputs"])
+def test_a_service_on_a_slow_cluster_is_not_called_too_fast(error: ClientError | None) -> None:
     text = 'faults = [{ kinds = ["kill"], roles = ["app"] }]\n[app]\ncommand = "a"\ngroup = "billing"\n'
-    scenario = parse_scenario(f'{text}results = {{ command = "b" }}\nvalue = "$id"')
+    scenario = parse_scenario(f'{text}results = {{ topic = "invoices", key = true }}\nvalue = "$id"')
 
     async def aim() -> None:
         recorder = HistoryRecorder()
         service = ServiceUnderTest(scenario, Mock(), Mock(), "run", recorder)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(service, "_committed", AsyncMock(side_effect=ClientError("timed out")))
+            patch.setattr(service, "_committed", AsyncMock(side_effect=error, return_value={}))
+            patch.setattr(service, "_input", AsyncMock(unanswered=SIZE_MIN), raising=False)
             assert not await service.wait_for_moment("after a commit")
         assert [attempt.outcome for attempt in History(recorder.events).of_type(KillAimed)] == ["missed"]
         assert service.should_aim_again()
