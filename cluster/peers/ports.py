@@ -12,6 +12,8 @@ from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.errors import ErrorCode, OttlaError
 
 BACKLOG = 1024
+CANNOT_LISTEN = "cannot listen on"
+"""A chaos test recognizes a taken port by these words in a node's log."""
 
 
 class ListenerError(OttlaError):
@@ -64,7 +66,7 @@ class ListeningPort:
 
     def _bind_error(self, error: OSError) -> ListenerError:
         return ListenerError(
-            f"the listener {self._endpoint.name} cannot listen on {self._endpoint.address}: {error.strerror}; "
+            f"the listener {self._endpoint.name} {CANNOT_LISTEN} {self._endpoint.address}: {error.strerror}; "
             f"choose another in `{self._setting}`, or stop what holds it (ss -ltnp)"
         )
 
@@ -103,7 +105,7 @@ def bind_grpc(server: grpc.aio.Server, address: str, what: str) -> int:
         port = 0
     if port == 0:
         raise ListenerError(
-            f"{what} cannot listen on {address}: the port is in use or the address is not this machine's; "
+            f"{what} {CANNOT_LISTEN} {address}: the port is in use or the address is not this machine's; "
             f"choose another in `listeners`, or stop what holds it (ss -ltnp)"
         )
     return port

@@ -26,8 +26,9 @@ from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
 from ottla.chaos.targets.ports import ACTIONS, TargetAdmin, TargetType
 from ottla.client.kafka.client import KafkaSockets
+from ottla.cluster.peers.ports import CANNOT_LISTEN
 from ottla.common.child_process import ChildProcess
-from ottla.common.concurrency import run_uncancelled
+from ottla.common.concurrency import run_uncancelled, run_until_first_ends, wait_for_futures
 from ottla.common.wording import counted
 from ottla.local.cluster import STOP_TIMEOUT_S
 from ottla.local.layout import LocalNode, write_configs
@@ -38,6 +39,10 @@ from ottla.test_cluster.nodes import Action
 SIGNALS = {"kill": signal.SIGKILL, "stop": signal.SIGTERM, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
 DISK_BYTES = 4 << 30
 """The size of a node's own file system. Its image takes only the space that is used."""
+PORT_ATTEMPTS = 5
+"""Another program can take a free port before the node binds it."""
+JOIN_WAIT_S = 30.0
+"""After this time, the test's check of the cluster's health takes over, which can say what is wrong."""
 
 
 class ProcessTarget:
@@ -67,6 +72,7 @@ class ProcessTarget:
         self._folder: Path | None = None
         self._nodes: dict[int, LocalNode] = {}
         self._processes: dict[int, ChildProcess] = {}
+        self._readers: dict[int, asyncio.StreamReader] = {}
         self._writers: dict[int, asyncio.StreamWriter] = {}
         self._busy: list[ChildProcess] = []
         self._started: asyncio.Queue[tuple[int, ChildProcess, asyncio.StreamReader]] = asyncio.Queue()
@@ -77,6 +83,17 @@ class ProcessTarget:
         self._overrides: dict[int, list[str]] = {}
 
     async def open(self) -> None:
+        for _ in range(PORT_ATTEMPTS):
+            await self._start_cluster()
+            if not (problem := await self._wait_for_ports()):
+                break
+            await self._remove_cluster()
+        else:
+            raise ChaosError(problem)
+        for _ in range((os.cpu_count() or 1) if self._scenario.host_load else 0):
+            self._busy.append(ChildProcess.spawn("-P", busy_process.__file__, str(self._scenario.host_load)))
+
+    async def _start_cluster(self) -> None:
         self._folder = Path(tempfile.mkdtemp(prefix="cluster-", dir=self._out))
         port = free_base_port(len(self.ids), random.Random())
         nodes = write_configs(self._folder, len(self.ids), port, self._scenario.node_settings)
@@ -89,8 +106,25 @@ class ProcessTarget:
                 self._disks[node] = LossyFileSystem(self._folder / f"node{node}.img", self._data(node))
                 await run_uncancelled(asyncio.to_thread(self._disks[node].make, DISK_BYTES))
             await self._start_node(node)
-        for _ in range((os.cpu_count() or 1) if self._scenario.host_load else 0):
-            self._busy.append(ChildProcess.spawn("-P", busy_process.__file__, str(self._scenario.host_load)))
+
+    async def _wait_for_ports(self) -> str:
+        """Wait until all nodes have joined, or one has ended. Returns the error of a node whose port is taken."""
+
+        async def wait_until_joined() -> None:
+            for node, process in self._processes.items():
+                await self._read_progress(process, self._readers[node], until_joined=True)
+                if process not in self._joined:
+                    await process.exit_code()
+
+        ends = [process.exit_code() for process in self._processes.values()]
+        await run_until_first_ends(wait_until_joined(), wait_for_futures(ends, timeout_s=JOIN_WAIT_S, until_first=True))
+        ended = (node for node, process in self._processes.items() if process.has_ended)
+        return next(filter(None, map(self._port_error, ended)), "")
+
+    def _port_error(self, node: int) -> str:
+        """Return the error of a node that has ended because it could not bind a port, or else an empty string."""
+        line = last_lines(self._nodes[node], 1)
+        return f"node {node} could not start: {line.removeprefix('ottla: ')}" if CANNOT_LISTEN in line else ""
 
     async def _advertise(self, node: LocalNode) -> tuple[str, str]:
         """Return the gRPC and Kafka addresses for clients. They are the proxy's if a fault needs it."""
@@ -101,11 +135,14 @@ class ProcessTarget:
         return grpc, kafka
 
     async def close(self) -> None:
-        await self._proxy.close()
         for process in self._busy:
             process.connection.close()
             await process.exit_code()
         self._admin.close()
+        await self._remove_cluster()
+
+    async def _remove_cluster(self) -> None:
+        await self._proxy.close()
         for node in self._processes:
             await self.perform("kill", node)
             shutil.move(self._nodes[node].log, self._out / self._nodes[node].log.name)
@@ -115,6 +152,7 @@ class ProcessTarget:
             await asyncio.to_thread(disk.unmount_lazily)
         if self._folder is not None:
             await asyncio.to_thread(shutil.rmtree, self._folder)
+        self._folder, self._processes, self._disks, self._started = None, {}, {}, asyncio.Queue()
 
     async def perform(self, action: Action, node: int) -> None:
         process = self._processes[node]
@@ -138,9 +176,9 @@ class ProcessTarget:
         arguments = [str(self._nodes[node].config), str(node), *overrides]
         with self._nodes[node].log.open("ab") as log:
             process = self._processes[node] = ChildProcess.spawn("-m", node_process.__name__, *arguments, stderr=log)
-        reader, self._writers[node] = await asyncio.open_connection(sock=process.connection)
+        self._readers[node], self._writers[node] = await asyncio.open_connection(sock=process.connection)
         self._writers[node].write(b"".join(self._commands.values()))
-        self._started.put_nowait((node, process, reader))
+        self._started.put_nowait((node, process, self._readers[node]))
 
     def has_joined(self, node: int) -> bool:
         return self._processes[node] in self._joined
@@ -150,8 +188,8 @@ class ProcessTarget:
             while True:
                 tasks.create_task(self._watch_process(*await self._started.get(), recorder))
 
-    async def _watch_process(
-        self, node: int, process: ChildProcess, lines: asyncio.StreamReader, recorder: HistoryRecorder
+    async def _read_progress(
+        self, process: ChildProcess, lines: asyncio.StreamReader, *, until_joined: bool = False
     ) -> None:
         # A node that ends with unread commands resets its connection.
         with suppress(ConnectionError):
@@ -160,9 +198,19 @@ class ProcessTarget:
                 self._hits.update(progress.hits)
                 if progress.has_joined:
                     self._joined.add(process)
+                    if until_joined:
+                        return
+
+    async def _watch_process(
+        self, node: int, process: ChildProcess, lines: asyncio.StreamReader, recorder: HistoryRecorder
+    ) -> None:
+        """Raises ChaosError if a port of the node was taken. Clients know its address by now, so it cannot move."""
+        await self._read_progress(process, lines)
         had_joined = process in self._joined
         self._joined.discard(process)
         code = await process.exit_code()
+        if code > 0 and (problem := self._port_error(node)):
+            raise ChaosError(problem)
         # A positive code after a signal means that a controlled shutdown has failed.
         if (not process.was_stopped or (had_joined and code > 0)) and node not in self.damaged:
             text = f"node {node} ended with code {code}: {last_lines(self._nodes[node], 1)}"
