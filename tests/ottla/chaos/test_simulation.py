@@ -305,20 +305,10 @@ def test_all_guarantees_hold_under_frequent_faults_of_leaders(seed: int) -> None
 
 
 @pytest.mark.parametrize("seed", seeds(3))
-@pytest.mark.parametrize(
-    "name", sorted({each.scenario for each in known_seeds().values()} - {"replication", "busy-controller"})
-)
+@pytest.mark.parametrize("name", sorted({each.scenario for each in known_seeds().values()} - {"replication"}))
 def test_all_guarantees_hold_in_the_scenarios_that_catch_mutants(name: str, seed: int) -> None:
     verdict = simulate_scenario(load_scenario(name, seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation
-
-
-def test_a_busy_controller_is_rarely_replaced() -> None:
-    """The followers adapt their timeout to the delays so far, so the first longer stall may still cause an election."""
-    verdicts = [simulate_scenario(load_scenario("busy-controller", seed=seed)).verdict for seed in seeds(12)]
-    failed = [verdict for verdict in verdicts if verdict.result != "pass"]
-    assert all({anomaly.name for anomaly in verdict.anomalies} == {"election"} for verdict in failed)
-    assert len(failed) <= len(verdicts) / 3
 
 
 @pytest.mark.parametrize("seed", seeds(6))
