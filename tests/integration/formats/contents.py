@@ -17,7 +17,7 @@ SESSION_MS = "50000"
 
 SETTINGS = {"log.retention.ms": "-1", "offsets.retention.minutes": str(2**31 - 1)}
 """Nodes need these settings, because the day of the recording will be long ago."""
-METADATA_LEVELS = {"0.1.0": 6, "0.3.0": 6, "0.4.0": 6}
+METADATA_LEVELS = {"0.1.0": 6, "0.3.0": 6, "0.4.0": 6, "0.5.0": 7}
 """The level of each archive, oldest first. The first two were recorded at the levels 2 and 5. Then 0.4.0 ran on them,
 with its clock set back to the end of the recording, and raised them. The restore points of 0.3.0 still have level 5.
 """
@@ -39,3 +39,9 @@ LARGE_VALUE = b"scan" * 300_000
 # Since 0.4.0.
 MAX_MESSAGE_BYTES = str(100 << 20)
 """The setting of the topic `scans`. It is above the size that nodes accept, and is stored as it was given."""
+
+# Since 0.5.0.
+SEAT = b"12A"
+"""The key of the only record in the topic `seats`. Its value is the cursor of a `Read` of this key, from before it."""
+CLICKS = 300
+"""The batches of the topic `clicks`. They are enough for its active segment to have an `.activeindex`."""

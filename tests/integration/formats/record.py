@@ -42,8 +42,9 @@ async def _topics(cluster: LocalCluster) -> None:
     async with ottla.Admin(cluster.bootstrap) as admin:
         await admin.create_topic("orders", partitions=2)
         await admin.create_topic("prices", partitions=1, configs={"cleanup.policy": "compact"})
-        for topic in ("reminders", "jobs"):
+        for topic in ("reminders", "jobs", "seats"):
             await admin.create_topic(topic, partitions=1)
+        await admin.create_topic("clicks", partitions=1, configs={"index.interval.bytes": "1"})
         await admin.create_topic("scans", partitions=1, configs={"max.message.bytes": contents.MAX_MESSAGE_BYTES})
         # Only a closed segment has index files, and only a closed segment leaves the disks.
         small = {"segment.bytes": "200"}
@@ -147,6 +148,24 @@ def _published(cluster: LocalCluster) -> None:
         )
 
 
+def _cursor_with_keys(cluster: LocalCluster) -> None:
+    """Keep a cursor, as a program may do across an upgrade."""
+    with grpc.insecure_channel(cluster.nodes[0].grpc) as channel:
+        stub = messaging_pb2_grpc.MessagingServiceStub(channel)
+        request = messaging_pb2.ReadRequest(topic="seats", key=contents.SEAT, stop_when_caught_up=True)
+        *_, last = stub.Read(request, timeout=LIMIT_S)
+        record = log_pb2.Record(key=contents.SEAT, value_text=last.cursor)
+        stub.Publish(messaging_pb2.PublishRequest(topic="seats", records=[record]), timeout=LIMIT_S)
+
+
+async def _clicks(cluster: LocalCluster) -> None:
+    """Write many batches, and then add a partition, which the metadata remembers."""
+    async with ottla.Admin(cluster.bootstrap) as admin, ottla.Producer(cluster.bootstrap, linger_ms=0) as producer:
+        for click in range(contents.CLICKS):
+            await producer.send_and_wait("clicks", b"%d" % click)
+        await admin.create_partitions("clicks", 2)
+
+
 async def _committed(cluster: LocalCluster) -> None:
     where = TopicPartition("orders", 0)
     async with ottla.Consumer(cluster.bootstrap, group_id="billing", enable_auto_commit=False) as consumer:
@@ -213,6 +232,8 @@ def main() -> None:
             asyncio.run(_retained(cluster))
             asyncio.run(_large_value(cluster))
             asyncio.run(_tiered(cluster))
+            asyncio.run(_clicks(cluster))
+            _cursor_with_keys(cluster)
             asyncio.run(_records(cluster))
             _published(cluster)
             asyncio.run(_committed(cluster))
@@ -221,6 +242,7 @@ def main() -> None:
             asyncio.run(_restore_point(cluster))
         finally:
             cluster.down()
+        assert any(cluster.folder.glob("node*/clicks-0/*.activeindex"))
         with tarfile.open(FOLDER / f"{sys.argv[1]}.tar.xz", "w:xz") as packed:
             packed.add(cluster.folder, ".", filter=_stored)
 

@@ -10,13 +10,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 import confluent_kafka
+import grpc
 import pytest
 
 import ottla
 from ottla.client.records import TopicPartition
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.local.cluster import LocalCluster
-from ottla.v1 import admin_pb2
+from ottla.v1 import admin_pb2, messaging_pb2, messaging_pb2_grpc
 from tests.integration.conftest import running
 from tests.integration.formats import contents
 from tests.integration.groups_lab import until
@@ -187,3 +188,31 @@ async def test_a_size_limit_above_the_maximum_is_described_as_it_was_set(recorde
     async with ottla.Admin(recorded.bootstrap) as admin:
         configs = await admin.configs(admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name="scans"))
     assert {config.name: config.value for config in configs}["max.message.bytes"] == contents.MAX_MESSAGE_BYTES
+
+
+@since("0.5.0")
+async def test_an_indexed_active_segment_is_readable_and_its_topic_counts_as_grown(recorded: LocalCluster) -> None:
+    async with ottla.Consumer(recorded.bootstrap) as consumer:
+        clicks = [b"%d" % click for click in range(contents.CLICKS)]
+        assert await _values(consumer, "clicks", clicks[-1]) == clicks
+        consumer.seek(("clicks", 0), 100)
+        assert (await consumer.poll(LIMIT_S))[0].value == b"100"
+    async with ottla.Table("clicks", recorded.bootstrap) as table:
+        with pytest.raises(ottla.BrokerError, match="has gained partitions"):
+            await table.update(b"key", lambda _: b"value")
+
+
+@since("0.5.0")
+def test_a_cursor_continues_only_with_its_keys(recorded: LocalCluster) -> None:
+    with ottla.sync.Table("seats", recorded.bootstrap) as seats:
+        cursor = seats[contents.SEAT].decode()
+    with grpc.insecure_channel(recorded.nodes[0].grpc) as channel:
+
+        def read(key: bytes) -> list[bytes]:
+            request = messaging_pb2.ReadRequest(topic="seats", key=key, cursor=cursor, stop_when_caught_up=True)
+            responses = messaging_pb2_grpc.MessagingServiceStub(channel).Read(request, timeout=LIMIT_S)
+            return [received.record.key for response in responses for received in response.records]
+
+        assert read(contents.SEAT) == [contents.SEAT]
+        with pytest.raises(grpc.RpcError, match="needs the key"):
+            read(b"other")
