@@ -176,6 +176,8 @@ async def test_both_old_logs_stay_until_a_copy_is_verified_and_leave_no_stray_lo
         await cluster.fill(range(30))
         replicas = broker_of(cluster, 2).replicas
         for count in (1, 2):
+            # A request with an old partition epoch is dropped.
+            await broker_of(cluster, 2).admin.catch_up()
             replicas.copy_again(cluster.replica_on(1).identity, "a test")
             await until(lambda: len(cluster.folders(2, "-replaced")) == count, LIMIT_S, "the old log")  # noqa: B023
             await cluster.until_in_sync()

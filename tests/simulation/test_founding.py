@@ -140,6 +140,7 @@ def test_a_majority_without_folders_waits_for_the_survivor(lost: tuple[int, ...]
 
     async def work(cluster: SimCluster) -> None:
         await cluster.found()
+        await cluster.wait_until_serving(cluster.ids)
         founded = _clusters(cluster)
         (survivor,) = {1, 2, 3} - set(lost)
         await cluster.node(survivor).kill()

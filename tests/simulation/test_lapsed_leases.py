@@ -10,6 +10,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
+from ottla.kraft.raft.ready import Role
 from ottla.simulator.cluster import SimCluster, until
 from ottla.storage.producers.request_ids import KEPT_MS
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -78,14 +79,16 @@ async def test_repeated_stalls_of_the_host_fail_no_append_and_a_dead_member_is_r
 
 async def test_the_time_of_a_stall_does_not_count_towards_the_grace_period() -> None:
     async with replicated_topic([1, 2, 3]) as cluster:
-        leader, ends = cluster.leader(TOPIC), list[None]()
-        leader.lease.on_end.add(lambda: ends.append(None))
+        # The controller renews its own lease without a message.
+        broker = next(broker for broker in cluster.brokers() if broker.driver.node.role is not Role.LEADER)
+        ends = list[None]()
+        broker.lease.on_end.add(lambda: ends.append(None))
         await stall_host(cluster, STALL_S)
-        await asyncio.sleep(0.001)
-        assert not leader.lease.holds
+        await asyncio.sleep(1e-6)  # The node notices the lapse, but no message has arrived yet.
+        assert not broker.lease.holds
         await stall_host(cluster, 60.0)
-        assert not leader.lease.has_lost_cluster, "it would close connections on which appends wait"
-        await until(lambda: leader.lease.holds, 5.0, "another lease")
+        assert not broker.lease.has_lost_cluster, "it would close connections on which appends wait"
+        await until(lambda: broker.lease.holds, 5.0, "another lease")
         assert ends == []
 
 
