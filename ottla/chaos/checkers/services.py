@@ -30,6 +30,7 @@ CAUSES = {
         "Several threads or tasks process the records of one key.",
         "A failed record goes to a retry topic, while later ones proceed.",
         "The service's producer retries without idempotence.",
+        "An instance that was paused finishes its old records after another one has taken over their partition.",
     ),
     "app-stalled": (
         "The consumer has stopped after an error, while its process keeps running.",

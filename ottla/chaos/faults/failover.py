@@ -47,8 +47,8 @@ def describe_takeover(*, command_s: float, wait_s: float) -> str:
     """Say when other nodes took over: `wait_s` after the end of the fault's command, which took `command_s`."""
     if command_s < COMMAND_NOTABLE_S:
         return f"other nodes took over within {command_s + wait_s:.2f} s"
-    when = f"within {wait_s:.2f} s after the fault was" if round(wait_s, 2) else "while the fault was being"
-    return f"other nodes took over {when} injected, which took {command_s:.2f} s"
+    when = f"within {wait_s:.2f} s after" if round(wait_s, 2) else "during"
+    return f"other nodes took over {when} the fault's command, which ran for {command_s:.2f} s"
 
 
 class FailoverCheck:

@@ -9,8 +9,8 @@ from ottla.chaos.faults.failover import describe_takeover
     ("command_s", "wait_s", "expected"),
     [
         (0.02, 0.06, "within 0.08 s"),
-        (0.49, 0.001, "while the fault was being injected, which took 0.49 s"),
-        (0.49, 1.2, "within 1.20 s after the fault was injected, which took 0.49 s"),
+        (0.49, 0.001, "during the fault's command, which ran for 0.49 s"),
+        (0.49, 1.2, "within 1.20 s after the fault's command, which ran for 0.49 s"),
     ],
 )
 def test_a_slow_command_is_named_apart_from_the_failover(command_s: float, wait_s: float, expected: str) -> None:
