@@ -11,6 +11,7 @@ from ottla import App, ClientError, Consumer, Message, OffsetSpec, Producer, Tra
 from ottla.client.cluster_view import ClusterView
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.transactions.coordinator_client import TransactionCoordinatorClient
+from ottla.cluster.services.transactions.markers import MarkerSender
 from ottla.v1 import messaging_pb2, messaging_pb2_grpc
 from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients, RollbackError, simulated, with_clients
 from tests.support.seeds import seeds
@@ -184,31 +185,57 @@ def test_a_member_that_has_lost_its_partition_commits_nothing(knows: bool) -> No
     with_clients(scenario)
 
 
+async def copy_with_aborts(clients: Clients, name: str, count: int) -> None:
+    """Copy until the group has committed `count` records of `fill_source`, and their markers."""
+    rng, producer = clients.cluster.stream(name), await clients.producer(name)
+    consumer = await clients.member(max_poll_interval_ms=1000, heartbeat_interval_ms=200)
+
+    async def misbehave() -> None:
+        await asyncio.sleep(rng.choice((0, 0, 0.01, 0.3, 1.5)))
+        if rng.random() < 0.2:
+            raise RollbackError
+
+    # The source may be longer: a new coordinator repeats the marker of a transaction that is not complete yet.
+    while (await clients.committed() or 0) < 2 * count:
+        with suppress(RollbackError, TransactionAbortedError):
+            await copy(producer, consumer, misbehave)
+
+
+def test_a_record_is_copied_once_although_a_new_coordinator_repeats_its_marker(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(clients: Clients) -> None:
+        send, is_written = MarkerSender._send, asyncio.Event()
+
+        async def lose_response(*arguments: Any) -> None:
+            assert await send(*arguments) is None
+            is_written.set()
+            await asyncio.Event().wait()
+
+        with monkeypatch.context() as patch:
+            patch.setattr(MarkerSender, "_send", lose_response)
+            await clients.fill_source(b"1")
+            await is_written.wait()
+        assert await clients.end(SOURCE) == 2
+        await clients.cluster.kill(1)
+        await clients.cluster.start(1)
+        await copy_with_aborts(clients, "a", 1)
+        assert (await clients.values(), await clients.committed(), await clients.end(SOURCE)) == ([b"1"], 3, 3)
+
+    with_clients(scenario)
+
+
 @pytest.mark.parametrize("seed", seeds(3))
 def test_each_record_is_copied_once_despite_kills_aborts_and_rebalances(seed: int) -> None:
-    async def work(clients: Clients, name: str) -> None:
-        rng, producer = clients.cluster.stream(name), await clients.producer(name)
-        consumer = await clients.member(max_poll_interval_ms=1000, heartbeat_interval_ms=200)
-
-        async def misbehave() -> None:
-            await asyncio.sleep(rng.choice((0, 0, 0.01, 0.3, 1.5)))
-            if rng.random() < 0.2:
-                raise RollbackError
-
-        while await clients.committed() != 60:
-            with suppress(RollbackError, TransactionAbortedError):
-                await copy(producer, consumer, misbehave)
-
     async def scenario(clients: Clients) -> None:
         values, rng = [b"%d" % number for number in range(30)], clients.cluster.stream("kills")
         await clients.fill_source(*values)
         async with asyncio.TaskGroup() as tasks:
             for name in ("a", "b"):
-                tasks.create_task(work(clients, name))
+                tasks.create_task(copy_with_aborts(clients, name, len(values)))
             for node_id in clients.cluster.ids:
                 await asyncio.sleep(rng.uniform(0, 3))
                 await clients.cluster.kill(node_id)
                 await clients.cluster.start(node_id)
         assert await clients.values() == values
+        assert (await clients.committed() or 0) <= await clients.end(SOURCE)
 
     with_clients(scenario, seed, nodes=3)
