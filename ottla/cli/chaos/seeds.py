@@ -132,7 +132,11 @@ def _fewer_garbage_collections() -> Iterator[None]:
 def _run_seed(scenario: ChaosScenario) -> SeedResult:
     began_s = time.process_time()
     with _fewer_garbage_collections():
-        verdict, history, trace, _ = simulate_scenario(scenario)
+        try:
+            verdict, history, trace, _ = simulate_scenario(scenario)
+        except Exception as error:
+            error.add_note(f"This was seed {scenario.seed}.")
+            raise
     return SeedResult(
         seed=scenario.seed or 0,
         result=verdict.result,
