@@ -56,15 +56,17 @@ async def save(disk: Disk, stem: str, indexes: SavedIndexes) -> None:
     """Write the files, without the disk's reserve: they may be large, and can be rebuilt. Raises OSError."""
     offsets = indexes.size.to_bytes(8, "big") + indexes.end_offset.to_bytes(8, "big") + indexes.offsets.encode()
     times = indexes.last_append_ms.to_bytes(8, "big") + indexes.times.encode()
-    version = INDEX_VERSION
+    # Everything is encoded before the first write, because the segment may be truncated during that.
+    version, files = INDEX_VERSION, dict[str, bytes]()
     if indexes.transactions is not None:
         version, transactions = WITH_TRANSACTIONS, msgspec.msgpack.encode((indexes.size, indexes.transactions))
-        await disk.write_atomic(f"{stem}.txnindex", checkpoint.encode(transactions, INDEX_VERSION))
+        files["txnindex"] = checkpoint.encode(transactions, INDEX_VERSION)
     if indexes.crc_sum is not None:
         crcs = msgspec.msgpack.encode(_CrcFile(offsets, indexes.offsets.encode_crcs(), indexes.crc_sum))
-        await disk.write_atomic(f"{stem}.crcindex", checkpoint.encode(crcs, INDEX_VERSION))
-    await disk.write_atomic(f"{stem}.index", checkpoint.encode(offsets, version))
-    await disk.write_atomic(f"{stem}.timeindex", checkpoint.encode(times, INDEX_VERSION))
+        files["crcindex"] = checkpoint.encode(crcs, INDEX_VERSION)
+    files |= {"index": checkpoint.encode(offsets, version), "timeindex": checkpoint.encode(times, INDEX_VERSION)}
+    for suffix, content in files.items():
+        await disk.write_atomic(f"{stem}.{suffix}", content)
 
 
 def load(disk: Disk, stem: str, base_offset: int) -> SavedIndexes | None:
@@ -108,9 +110,11 @@ def load_crcs(disk: Disk, stem: str, base_offset: int, crc_sum: CrcSum | None) -
 
 def _read_crcs(disk: Disk, stem: str) -> _CrcFile | None:
     try:
-        return _crcs_decoder.decode(_payload(disk, f"{stem}.crcindex"))
+        crcs = _crcs_decoder.decode(_payload(disk, f"{stem}.crcindex"))
     except msgspec.DecodeError:
         return None
+    # Release 0.4.0 saved too few CRCs if the segment was truncated meanwhile.
+    return crcs if len(crcs.crcs) == len(crcs.offsets[16:]) else None
 
 
 def _payload(disk: Disk, path: str) -> bytes:

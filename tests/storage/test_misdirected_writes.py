@@ -3,6 +3,7 @@
 import asyncio
 import random
 from collections.abc import AsyncIterator
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -13,8 +14,10 @@ from ottla.simulator.disk import SimDisk
 from ottla.storage import log_checkpoint
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
+from ottla.storage.indexes import index_files
 from ottla.storage.indexes.index_files import SavedIndexes
 from ottla.storage.indexes.offset_index import OffsetIndex
+from ottla.storage.indexes.transaction_index import TransactionIndex
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_damage import DamageState
 from ottla.storage.log_repair import CopiedBatches
@@ -241,6 +244,28 @@ async def test_the_crcs_of_another_offset_index_are_not_used() -> None:
     path = f"{log.segments[0].stem}.crcindex"
     disk_of(log).overwrite(path, disk_of(other).files()[path])
     assert await scrub(restart(log)) == []
+
+
+async def test_a_truncation_while_the_indexes_are_saved_does_not_mix_their_files() -> None:
+    log = await log_of(20)
+    disk, segment = disk_of(log), log.segments[0]
+    disk.sync_seconds, crcs = (0.01, 0.01), segment.index.encode_crcs()
+    assert len(segment.index) > 1
+    indexes = SavedIndexes(segment.size, 20, NOW_MS, segment.index, segment.times, TransactionIndex(), segment.crc_sum)
+    asyncio.get_running_loop().call_soon(segment.index.truncate, 1)
+    await index_files.save(disk, segment.stem, indexes)
+    saved = index_files.load_crcs(disk, segment.stem, 0, segment.crc_sum)
+    assert saved is not None
+    assert saved.offsets.encode_crcs() == crcs
+
+
+async def test_a_file_with_too_few_crcs_is_not_used() -> None:
+    """Release 0.4.0 wrote such a file if the segment was truncated while its indexes were saved."""
+    log = await log_of(20)
+    segment = log.segments[0]
+    with patch.object(OffsetIndex, "encode_crcs", return_value=segment.index.encode_crcs()[8:]):
+        await segment.save_indexes()
+    assert index_files.load_crcs(disk_of(log), segment.stem, 0, segment.crc_sum) is None
 
 
 @pytest.mark.parametrize("lost", ["snapshot", "timeindex"])
