@@ -20,6 +20,7 @@ from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.remote_log import Loss, ObjectChain, RemoteLog, without
 from ottla.object_store.store import ObjectStoreError
+from ottla.records.batch import parse_header
 from ottla.records.transactions import AbortedTransaction
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.leader_epochs import LeaderEpochs
@@ -247,9 +248,12 @@ def _read_chunk(
 ) -> Chunk:
     partition.leader_in(epoch)
     batches, end = partition.read(offsets.start, CHUNK_BYTES, end_offset=offsets.stop, reads=reads)
-    if not batches and offsets.stop <= partition.log.compacted_offset:
-        return Chunk.without_records(offsets, partition.log.append_times(offsets.start).last_ms)
     if not batches:
+        # Compaction may have removed all their batches. `compacted_offset` does not tell: it is too low after a crash,
+        # and in a copy of a compacted log.
+        following = partition.read(offsets.start, 1, end_offset=partition.log.log_end_offset, reads=reads).batches
+        if following and parse_header(following).base_offset >= offsets.stop:
+            return Chunk.without_records(offsets, partition.log.append_times(offsets.start).last_ms)
         raise BackupError(f"the batch at offset {offsets.start} of {partition.name} is not committed yet")
     if not open_transactions and (first := next(iter(partition.log.open_transactions.values()), end)) < end:
         # An unclean election has lost its marker. In an object, it would count as committed.

@@ -1,0 +1,77 @@
+"""Uploads of offsets whose batches compaction has removed, by a leader whose `compacted_offset` does not say so."""
+
+import pytest
+
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.simulator.cluster import until
+from tests.simulation.brokers import TOPIC
+from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S, BackedUpCluster, backed_up_cluster, restored
+
+pytestmark = pytest.mark.virtual_time
+
+PAUSED = {"min.compaction.lag.ms": "3600000"}
+
+
+async def create_without_node_3(cluster: BackedUpCluster) -> None:
+    configs = COMPACTED | PAUSED | {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
+    await cluster.change(CreateTopics(topics=(NewTopic(name=TOPIC, assignments=((1, 2, 3),), configs=configs),)))
+    await cluster.kill(3)
+
+
+async def compact(cluster: BackedUpCluster, offsets: range) -> None:
+    """Write and upload these offsets, and let compaction run until it has reached them."""
+    await cluster.fill(offsets)
+    await cluster.back_up()
+    await cluster.configure({"min.compaction.lag.ms": "0"})
+    await until(lambda: cluster.replica().log.compacted_offset > offsets.start, LIMIT_S, "compaction")
+    await cluster.configure(PAUSED)
+
+
+async def elect_a_copy(cluster: BackedUpCluster, *, others: list[int]) -> None:
+    await cluster.start(3)
+    await until(lambda: 3 in cluster.replica().leader().isr, LIMIT_S, "the copy")
+    await cluster.kill(*others)
+    await cluster.write("new")
+    assert cluster.replica().log.compacted_offset == 0
+
+
+async def require_repair(cluster: BackedUpCluster, *, lost: list[str]) -> None:
+    """Lose these objects, and check that the backup gets the records of the log again."""
+    point, records = await cluster.back_up(), await cluster.read()
+    for key in lost:
+        del cluster.stores.objects[key]
+    assert await cluster.verify(point)
+    await cluster.until_healthy()
+    assert not await cluster.verify(await cluster.back_up())
+    async with restored(cluster) as successor:
+        assert (await successor.read()).items() >= records.items()
+
+
+async def test_a_lost_object_is_uploaded_again_although_its_last_batch_was_removed() -> None:
+    async with backed_up_cluster(5) as cluster:
+        await create_without_node_3(cluster)
+        await cluster.fill(range(4))
+        await cluster.back_up()
+        first_objects = cluster.objects()
+        await compact(cluster, range(4, 40))
+        await elect_a_copy(cluster, others=[1, 2])
+        await require_repair(cluster, lost=first_objects)
+
+
+async def test_a_backup_is_replaced_although_the_batch_before_a_gap_was_removed() -> None:
+    async with backed_up_cluster(5) as cluster:
+        await create_without_node_3(cluster)
+        await cluster.fill(range(4))
+        await cluster.kill(2)
+        await cluster.fill(range(4, 6))
+        await cluster.back_up()
+        await cluster.kill(1)
+        await cluster.start(2)
+        await compact(cluster, range(6, 40))
+        # Once the backup has a compacted log, a repair uploads the whole log, in parts that end at the gaps.
+        await cluster.back_up()
+        await elect_a_copy(cluster, others=[2])
+        await cluster.back_up()
+        assert cluster.replica().remote.compacted_offset > 0
+        assert cluster.replica().remote.gaps == ((4, 6),)
+        await require_repair(cluster, lost=cluster.objects()[-1:])
