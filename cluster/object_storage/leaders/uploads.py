@@ -249,10 +249,10 @@ def _read_chunk(
     partition.leader_in(epoch)
     batches, end = partition.read(offsets.start, CHUNK_BYTES, end_offset=offsets.stop, reads=reads)
     if not batches:
-        # Compaction may have removed all their batches. `compacted_offset` does not tell: it is too low after a crash,
-        # and in a copy of a compacted log.
+        # Compaction may have removed all their batches. The next batch tells that best, because `compacted_offset` is
+        # too low after a crash, and in a copy of a compacted log.
         following = partition.read(offsets.start, 1, end_offset=partition.log.log_end_offset, reads=reads).batches
-        if following and parse_header(following).base_offset >= offsets.stop:
+        if offsets.stop <= (parse_header(following).base_offset if following else partition.log.compacted_offset):
             return Chunk.without_records(offsets, partition.log.append_times(offsets.start).last_ms)
         raise BackupError(f"the batch at offset {offsets.start} of {partition.name} is not committed yet")
     if not open_transactions and (first := next(iter(partition.log.open_transactions.values()), end)) < end:
