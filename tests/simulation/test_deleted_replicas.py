@@ -19,6 +19,7 @@ async def test_deleted_replicas_are_freed_without_the_garbage_collector() -> Non
     """A node freezes its old objects, so it may not collect their reference cycles for an hour."""
     cluster = await small_cluster(1)
     await until_in_sync(cluster, 1)
+    await until(lambda: all(broker.replicas.partitions for broker in cluster.brokers()), SETTLE_S, "all replicas")
     logs = WeakSet(
         replica.log
         for broker in cluster.brokers()

@@ -343,6 +343,7 @@ async def test_the_caller_needs_both_rights_at_its_node_and_at_the_leader(denied
     async with running(authorizer_class_name="standard") as cluster:
         acls = cluster.broker(LEADER).acls
         await acls.create_acls(THIS_BROKER, [allow(Operation.ALL, ResourceKind.TOPIC, TOPIC, "User:*")], 5)
+        await cluster.broker(OTHER).admin.catch_up()
         cursor = await cursor_of(cluster)
         assert await book(cluster, cursor, "anna", "12A") == "offset 0"
         await acls.create_acls(THIS_BROKER, [deny(denied, ResourceKind.TOPIC, TOPIC, "User:*")], 5)
