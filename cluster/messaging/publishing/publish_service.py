@@ -64,14 +64,18 @@ class PublishService:
         self._metadata_view = metadata_view
         self._authorizer = authorizer
 
-    async def partitions(self, caller: Caller, topic: str, *, original: bool = False) -> int:
+    async def partitions(self, caller: Caller, topic: str, *, original: bool = False, chosen: int = 0) -> int:
         """Return the number of partitions of a topic that a client may publish to; with `original`, before it grew.
 
-        Raises InternalTopicError, AuthorizationError, UnknownTopicError, NotCaughtUpError.
+        `chosen` is the partition that the client has named. Raises InternalTopicError, AuthorizationError,
+        UnknownTopicError, NotCaughtUpError.
         """
         check_not_internal(topic)
         self._authorizer.authorize(caller, "Publish", TOPIC, topic)
         is_current = await self._metadata_view.refresh_topics((topic,))
+        if chosen and self._metadata_view.image.partition(topic, chosen) is None:
+            # It may have just been added.
+            await self._metadata_view.catch_up()
         topic_image = self._metadata_view.image.topics_by_name.get(topic)
         if topic_image is not None:
             return (original and topic_image.original_partitions) or len(topic_image.partitions)

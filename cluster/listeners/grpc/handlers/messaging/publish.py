@@ -123,7 +123,7 @@ class GrpcPublish:
         check_publish(request)
         now_ms = self._now_wall_ms()
         due = due_of(request, self._delays.clock.wall_ms())
-        partitions = await self._handler.partitions(caller, request.topic, original=original)
+        partitions = await self._handler.partitions(caller, request.topic, original=original, chosen=request.partition)
         if not is_large(request, len(request.records)):
             publishes = _packed(caller, request, partitions, now_ms, due)
         else:
