@@ -53,7 +53,12 @@ async def run_until_first_ends(*work: Coroutine[Any, Any, object]) -> None:
     finally:
         for task in tasks:
             task.cancel()
-        await wait_for_futures(tasks)
+        try:
+            await wait_for_futures(tasks)
+        except asyncio.CancelledError:
+            # The caller may close what the tasks still use.
+            await run_uncancelled(wait_for_futures(tasks))
+            raise
     for task in ended:
         task.result()
     for task in tasks:

@@ -62,3 +62,23 @@ async def test_a_cancellation_that_arrives_together_with_a_result_is_raised() ->
     task = asyncio.get_running_loop().create_task(run_until_first_ends(returns()))
     await asyncio.wait([task])
     assert task.cancelled()
+
+
+async def test_a_cancellation_during_the_cleanup_still_waits_for_all_coroutines() -> None:
+    """The caller may then close what they have used, such as a generator."""
+    is_cleaning, has_ended = asyncio.Event(), asyncio.Event()
+
+    async def end_slowly() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            is_cleaning.set()
+            await asyncio.sleep(0.01)
+            has_ended.set()
+
+    task = asyncio.ensure_future(run_until_first_ends(end_slowly(), asyncio.sleep(0)))
+    await is_cleaning.wait()
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    assert has_ended.is_set()
