@@ -72,18 +72,16 @@ class PublishService:
         """
         check_not_internal(topic)
         self._authorizer.authorize(caller, "Publish", TOPIC, topic)
-        is_current = await self._metadata_view.refresh_topics((topic,))
-        if chosen and self._metadata_view.image.partition(topic, chosen) is None:
-            # It may have just been added.
-            await self._metadata_view.catch_up()
+        # The topic or the partition may have just been created.
+        if self._metadata_view.image.partition(topic, chosen) is None and not await self._metadata_view.catch_up():
+            raise NotCaughtUpError(
+                f"node {self._node_id} does not know partition {chosen} of topic {topic!r} and cannot reach a "
+                "controller: try another node"
+            )
         topic_image = self._metadata_view.image.topics_by_name.get(topic)
-        if topic_image is not None:
-            return (original and topic_image.original_partitions) or len(topic_image.partitions)
-        if is_current:
+        if topic_image is None:
             raise UnknownTopicError(f"there is no topic {topic!r}: `ottla topics create {topic}` creates it")
-        raise NotCaughtUpError(
-            f"node {self._node_id} does not know topic {topic!r} and cannot reach a controller: try another node"
-        )
+        return (original and topic_image.original_partitions) or len(topic_image.partitions)
 
     async def check_size(self, topic: str, batch: Buffer) -> None:
         """Raise BatchTooLargeError for a batch that exceeds the topic's limit, before it is sent to the leader."""

@@ -2,7 +2,9 @@
 
 import asyncio
 from itertools import product
+from unittest.mock import patch
 
+import grpc.aio
 import pytest
 
 from ottla.cluster.coordination.placement import partition_for
@@ -22,11 +24,32 @@ from tests.cluster.security.authorization.secured import allow
 from tests.simulation.brokers import TOPIC as PLAIN_TOPIC
 from tests.simulation.brokers import create_topic
 from tests.simulation.messages.delays import create_delays_topic, request
+from tests.simulation.messages.known_roles import OTHER, running
+from tests.simulation.messages.readers import stub_of
 from tests.storage.batches import values_of
 from tests.support.callers import ANYBODY
 
 TOPIC = "compacted"
 HOUR_MS = 3_600_000
+
+
+@pytest.mark.virtual_time
+async def test_only_a_node_that_reaches_the_controller_says_that_a_topic_or_partition_does_not_exist() -> None:
+    async with running() as cluster:
+        stub = stub_of(cluster, OTHER)
+
+        async def statuses() -> set[grpc.StatusCode]:
+            codes = set()
+            for topic, partition in (("absent", None), ("absent", 1), (PLAIN_TOPIC, 2)):
+                publish = pb.PublishRequest(topic=topic, partition=partition, records=[log_pb2.Record(value=b"")])
+                with pytest.raises(grpc.aio.AioRpcError) as refusal:
+                    await stub.Publish(publish)
+                codes.add(refusal.value.code())
+            return codes
+
+        assert await statuses() == {grpc.StatusCode.NOT_FOUND}
+        with patch.object(cluster.broker(OTHER).admin, "catch_up", return_value=False):
+            assert await statuses() == {grpc.StatusCode.UNAVAILABLE}
 
 
 @pytest.mark.virtual_time
