@@ -22,8 +22,14 @@ class Background:
         self._task: asyncio.Task[None] | None = None
         self._stopping = asyncio.Event()
 
+    @property
+    def is_running(self) -> bool:
+        """Whether `start` has been called, and `stop` has not."""
+        return self._task is not None and not self._stopping.is_set()
+
     async def start(self) -> None:
         """Start the task group."""
+        assert not self.is_running, "a second task group would never be stopped"
         started = asyncio.Event()
         loop = asyncio.get_running_loop()
         # This task holds the group, because a client outlives the call that starts it. `stop` awaits it.

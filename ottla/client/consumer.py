@@ -178,6 +178,8 @@ class Consumer:
         Raises:
             NoBrokerError: No bootstrap address responds within `max_block_s`.
         """
+        if self._background.is_running:
+            return self
         await self._background.start()
         self._background.spawn(self._reader.run_subscriptions())
         self._background.spawn(self._reader.watch_leaders())

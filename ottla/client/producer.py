@@ -125,6 +125,8 @@ class Producer(RecordAccumulator):
         Raises:
             NoBrokerError: No bootstrap address responds within `max_block_s`.
         """
+        if self._background.is_running:
+            return self
         tracing.start()
         await self._background.start()
         process_channels.started(self)

@@ -85,8 +85,9 @@ class Table(Mapping[bytes, bytes]):
         self._reader.check()
         if self._is_started:
             return self
-        await self._background.start()
-        self._background.spawn(self._reader.follow_topic())
+        if not self._background.is_running:
+            await self._background.start()
+            self._background.spawn(self._reader.follow_topic())
         try:
             async with self._time_limit(NoBrokerError, "has not caught up"):
                 await self._wait_until_current()

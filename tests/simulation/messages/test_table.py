@@ -322,6 +322,15 @@ async def test_a_table_needs_only_the_right_to_read(caplog: pytest.LogCaptureFix
                 len(table)
 
 
+@pytest.mark.parametrize("kind", ["Table", "Producer", "Consumer"])
+async def test_a_client_that_is_started_twice_runs_its_tasks_once(kind: str) -> None:
+    async with running(configs=COMPACTED) as cluster:
+        client = table_of(cluster) if kind == "Table" else getattr(ottla, kind)(addresses(cluster))
+        await asyncio.gather(client.start(), client.start())
+        async with client:
+            assert [task.get_name() for task in asyncio.all_tasks()].count(client._background._name) == 1
+
+
 async def test_mistakes_are_refused() -> None:
     async with opened() as (cluster, table):
         with pytest.raises(TypeError, match="keys are bytes"):
