@@ -17,6 +17,7 @@ from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.errors import ErrorCode
 from ottla.test_cluster.topics import DIAGNOSIS_S, too_few
+from ottla.test_cluster.waiting import ConditionWait
 
 POLL_S = 0.1
 
@@ -77,7 +78,7 @@ class Clients:
         with brokers():
             reader = Consumer(self._bootstrap, resolve_claim_checks=False)
         async with reader as consumer:
-            partitions = await consumer.partitions_of(topic)
+            partitions = await (_wait_for_topic(consumer, topic, timeout_s) if count else consumer.partitions_of(topic))
             ends = (await bounds(self.admin, partitions))[1] if count is None else {}
             consumer.assign(partitions)
             while (
@@ -129,3 +130,16 @@ class Clients:
                     producer = Producer(self._bootstrap, linger_ms=0)
                 self._producer = await producer.start()
             return self._producer
+
+
+async def _wait_for_topic(consumer: Consumer, topic: str, timeout_s: float) -> list[TopicPartition]:
+    """Return the partitions of a topic that the code under test may still create, such as that of its dead letters."""
+    wait = ConditionWait(f"the topic {topic} exists", timeout_s)
+    while True:
+        try:
+            return await consumer.partitions_of(topic)
+        except BrokerError as error:
+            if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise
+            wait.record_obstacle(str(error))
+        await asyncio.sleep(wait.pause_s)

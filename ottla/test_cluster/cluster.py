@@ -223,7 +223,7 @@ class Cluster:
 
         Args:
             topic: The topic's name.
-            count: How many records to wait for. By default, all that the topic has now.
+            count: How many records to wait for, even if the topic does not exist yet. By default, all that it has now.
             timeout: How long to wait for them.
 
         Raises:

@@ -7,7 +7,6 @@ from typing import Any
 import grpc
 import pytest
 
-from ottla import sync
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import WAIT_MS_MAX, WAITING_MAX
 from ottla.retries import topic_names
 from ottla.test_cluster.cluster import Cluster
@@ -85,11 +84,7 @@ def test_pulled_records_can_be_extended_nacked_or_rejected(ottla_cluster: Cluste
         )
     )
     assert texts(pull(listeners[2], group)) == ["1"]
-    dead_letters = topic_names.dead_letters(group)
-    with sync.Admin(ottla_cluster.grpc) as admin:
-        # The node creates this topic after it has answered the nack.
-        ottla_cluster.wait_until(lambda: any(created.name == dead_letters for created in admin.topics()))
-    (dead_letter,) = ottla_cluster.read(dead_letters, 1)
+    (dead_letter,) = ottla_cluster.read(topic_names.dead_letters(group), 1)
     assert dead_letter.value == b"2"
 
 

@@ -1,8 +1,11 @@
 """Each fault takes effect before its block begins, and is healed when it has ended."""
 
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -177,6 +180,25 @@ def test_a_timed_out_wait_reports_what_it_saw(ottla_cluster: Cluster) -> None:
         ottla_cluster.wait_until(lambda: ottla_cluster.leader_of(topic) == 9, timeout=0)
     with pytest.raises(TimedOutError, match=f"only 0 records of {topic} have arrived; expected 2"):
         ottla_cluster.read(topic, 2, timeout=0)
+    with pytest.raises(TimedOutError, match="not met within 0 s: the topic absent exists"):
+        ottla_cluster.read("absent", 2, timeout=0)
+
+
+def test_read_waits_for_a_topic_that_does_not_exist_yet(ottla_cluster: Cluster) -> None:
+    topic = f"{ottla_cluster.name}-late"
+    partitions_of, has_failed = ottla.Consumer.partitions_of, threading.Event()
+
+    async def observed(consumer: ottla.Consumer, name: str) -> list[ottla.TopicPartition]:
+        try:
+            return await partitions_of(consumer, name)
+        finally:
+            has_failed.set()
+
+    with patch.object(ottla.Consumer, "partitions_of", observed), ThreadPoolExecutor(1) as threads:
+        reading = threads.submit(ottla_cluster.read, topic, 1, timeout=LIMIT_S)
+        assert has_failed.wait(LIMIT_S)
+        ottla_cluster.send(ottla_cluster.topic(topic), ["late"])
+        assert [record.value for record in reading.result()] == [b"late"]
 
 
 def test_a_disk_that_is_real_does_not_fail_on_demand(ottla_cluster_factory, tmp_path) -> None:  # type: ignore[no-untyped-def]
