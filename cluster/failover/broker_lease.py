@@ -28,7 +28,8 @@ This must never happen:
 - A renewed lease lets a broker serve in roles that it has lost meanwhile. An answer counts only once this node has
   applied the metadata that the controller had committed by then (`ControllerClient.call`).
 - A former controller keeps the full lease that it has granted to itself. Its successor waits only briefly for it, so
-  `deposed` shortens that lease.
+  `deposed` shortens that lease. One that was paused meanwhile renews it until Raft has noticed the loss of the
+  leadership, but can commit nothing.
 """
 
 import asyncio

@@ -77,6 +77,22 @@ async def test_repeated_stalls_of_the_host_fail_no_append_and_a_dead_member_is_r
         assert members(cluster.leader(OFFSETS_TOPIC)) == 0
 
 
+async def test_a_controller_that_was_replaced_during_a_pause_soon_loses_its_lease() -> None:
+    async with replicated_topic([1, 2, 3]) as cluster:
+        (broker,) = (broker for broker in cluster.brokers() if broker.driver.node.role is Role.LEADER)
+        controller = broker.driver.node_id
+        cluster.pause(controller)
+        for other in set(cluster.ids) - {controller}:
+            cluster.cut(controller, other)
+            cluster.cut(other, controller)
+        await asyncio.sleep(10)
+        cluster.resume(controller)
+        await asyncio.sleep(0.7)
+        for _ in range(500):
+            assert not broker.lease.holds
+            await asyncio.sleep(0.01)
+
+
 async def test_the_time_of_a_stall_does_not_count_towards_the_grace_period() -> None:
     async with replicated_topic([1, 2, 3]) as cluster:
         # The controller renews its own lease without a message.
