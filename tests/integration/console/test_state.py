@@ -116,7 +116,10 @@ def test_any_node_shows_topics_lag_and_dead_letters(console: SecureConsole, admi
     assert topic["summary"]["records"] == 25
     until(console, admin, f"/groups/{GROUP}/history", lambda it: it["lag"][-1] == 27)
     until(console, admin, "/topics/orders/history", lambda it: it["size_bytes"][-1] == topic["summary"]["size_bytes"])
-    until(console, admin, "/history", lambda it: it["groups"]["lag"][-1] == 54 and any(it["ack_p99_ms"]))
+    # The fixture's writes may precede the first sample of their node, and a latency needs two samples.
+    with Producer(console.cluster.admin_access()) as producer:
+        producer.send(HIDDEN, b"value", key=b"key")
+    until(console, admin, "/history", lambda it: it["groups"]["lag"][-1] == 56 and any(it["ack_p99_ms"]))
 
 
 def test_views_leave_out_what_the_caller_may_not_describe(console: SecureConsole, admin: Mapping[str, str]) -> None:
