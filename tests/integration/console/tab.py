@@ -89,7 +89,7 @@ class ConsoleTab:
         for theme in THEMES:
             self.page.emulate_media(color_scheme=theme)
             self.page.evaluate(NEXT_FRAME)
-            self.page.screenshot(path=f"{stem}-{theme}.png", full_page=full_page)
+            self.page.screenshot(path=f"{stem}-{theme}.png", full_page=full_page, animations="disabled")
         if phone:
             self.resize(PHONE)
             self.page.evaluate(NEXT_FRAME)
