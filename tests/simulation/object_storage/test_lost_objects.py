@@ -47,6 +47,8 @@ async def test_a_lost_object_is_uploaded_again_from_the_disk(remote: int, only_a
         if found_by == "verify":
             assert await cluster.verify(point)
             assert await cluster.problems()
+            # The next listing of the store may come after the repair, and it does not notice a changed bit.
+            assert cluster.broker.image.last_restore_point.is_damaged
         elif found_by == "scrub":
             await cluster.configure({"log.scrub.interval.ms": "5000"}, None)
             await cluster.until_problem("lost")
