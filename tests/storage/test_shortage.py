@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
+import psutil
 import pytest
 
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
@@ -32,6 +33,8 @@ from tests.support.timeouts import LIMIT_S
 pytestmark = pytest.mark.usefixtures("without_shared_cluster")
 
 SMALL = LogConfig(segment_bytes=64)
+LISTING_DESCRIPTORS = int(psutil.LINUX)
+"""On Linux, psutil also counts the descriptor with which it lists the others."""
 
 
 @contextmanager
@@ -50,9 +53,9 @@ def all_descriptors_in_use() -> Iterator[None]:
     """Let this process open a file only after it has closed another one."""
     gc.collect()
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    highest = max(int(path.name) for path in Path("/dev/fd").iterdir())
     with ExitStack() as cleanup:
-        while (fd := os.open(os.devnull, os.O_RDONLY)) <= highest:
+        # An open takes the lowest free number. When that is the last one of the count, no higher one is in use.
+        while (fd := os.open(os.devnull, os.O_RDONLY)) < psutil.Process().num_fds() - 1 - LISTING_DESCRIPTORS:
             cleanup.callback(os.close, fd)
         os.close(fd)
         resource.setrlimit(resource.RLIMIT_NOFILE, (fd, limits[1]))
