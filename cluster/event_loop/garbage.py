@@ -6,6 +6,10 @@ them. Reference counting still frees them; only reference cycles stay until all 
 calls leave such cycles, some kilobytes each. Collecting all objects stops a large node for half a second, so it does
 that only when its memory has grown. A small node also does it every hour.
 
+Growth is measured in two ways. Resident memory shows garbage that holds large buffers. But the process keeps the memory
+of small objects after they are collected, so new garbage fills it unseen, and each collection would begin at a larger
+size than the last. The number of allocated blocks shows that garbage.
+
 Python starts a collection when many more objects were created than freed. Thousands of streams keep replacing their
 objects, so collections would be rare and long. Therefore a node starts them itself, at short intervals.
 """
@@ -28,6 +32,8 @@ PERIOD_S, MAX_PERIODIC_PAUSE_S = 3600.0, 0.05
 NEW_NODE_PAUSE_S = 0.02
 """How long it takes to collect all objects of a node that has not opened its logs yet."""
 DEFAULT_GROWTH_BYTES = 200 << 20
+BLOCK_BYTES = 80
+"""The average size of the memory blocks that a node's objects take."""
 FULL = 2
 
 
@@ -60,12 +66,20 @@ class LastCollection(NamedTuple):
     resident_bytes: int
     blocks: int
 
-    def must_repeat(self, now_s: float, resident: int, memory_limit: int | None, blocks: Callable[[], int]) -> bool:
+    def must_repeat(self, now_s: float, resident: int, memory_limit: int | None, blocks: int) -> bool:
         """Return whether to collect all objects again, given the resident memory and its limit in bytes."""
-        if resident - self.resident_bytes >= (memory_limit // 8 if memory_limit else DEFAULT_GROWTH_BYTES):
+        growth = max(resident - self.resident_bytes, (blocks - self.blocks) * BLOCK_BYTES)
+        if growth >= self._allowed_growth(memory_limit):
             return True
         # The pause grows with the number of objects.
-        return now_s - self.ended_s >= PERIOD_S and self.took_s * max(1, blocks() / self.blocks) < MAX_PERIODIC_PAUSE_S
+        return now_s - self.ended_s >= PERIOD_S and self.took_s * max(1, blocks / self.blocks) < MAX_PERIODIC_PAUSE_S
+
+    def _allowed_growth(self, memory_limit: int | None) -> int:
+        if not memory_limit:
+            return DEFAULT_GROWTH_BYTES
+        # The next collection must come before the limit. The minimum keeps a full node from collecting all the time.
+        half_of_rest = (memory_limit - self.resident_bytes) // 2
+        return max(min(half_of_rest, memory_limit // 8), memory_limit // 64)
 
 
 def keep_pauses_short() -> None:
@@ -91,7 +105,7 @@ async def collect_often(memory_limit: int | None) -> None:
     while True:
         await asyncio.sleep(IDLE_INTERVAL_S if quiet else INTERVAL_S)
         quiet = not any(gc.get_count()[1:])
-        if last.must_repeat(loop.time(), resident_bytes(), memory_limit, sys.getallocatedblocks):
+        if last.must_repeat(loop.time(), resident_bytes(), memory_limit, sys.getallocatedblocks()):
             began_s = time.perf_counter()
             gc.unfreeze()
             gc.collect()

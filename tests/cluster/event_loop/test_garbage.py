@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from ottla.cluster.event_loop.garbage import (
+    BLOCK_BYTES,
     FULL,
     LONG_PAUSE_S,
     PERIOD_S,
@@ -31,11 +32,46 @@ def test_a_slow_collection_freezes_the_surviving_objects(took_s: float, generati
     assert freeze.call_count == freezes
 
 
-@pytest.mark.parametrize(("limit", "growth"), [(256 * MB, 32 * MB), (None, 200 * MB)])
-def test_all_objects_are_collected_when_memory_has_grown(limit: int | None, growth: int) -> None:
-    last = LastCollection(ended_s=0, took_s=0.5, resident_bytes=100 * MB, blocks=1000)
-    assert not last.must_repeat(1, 100 * MB + growth - 1, limit, lambda: 1000)
-    assert last.must_repeat(1, 100 * MB + growth, limit, lambda: 1000)
+@pytest.mark.parametrize(
+    ("limit", "resident", "growth"),
+    [
+        pytest.param(None, 100 * MB, 200 * MB, id="no limit"),
+        pytest.param(256 * MB, 100 * MB, 32 * MB, id="an eighth of the limit"),
+        pytest.param(256 * MB, 230 * MB, 13 * MB, id="half of what is left"),
+        pytest.param(256 * MB, 260 * MB, 4 * MB, id="not all the time"),
+    ],
+)
+def test_all_objects_are_collected_when_memory_has_grown(limit: int | None, resident: int, growth: int) -> None:
+    last = LastCollection(ended_s=0, took_s=0.5, resident_bytes=resident, blocks=1000)
+    assert not last.must_repeat(1, resident + growth - 1, limit, 1000)
+    assert last.must_repeat(1, resident + growth, limit, 1000)
+
+
+@pytest.mark.virtual_time
+async def test_steady_garbage_does_not_make_a_node_ever_larger(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The process keeps the memory of collected objects, and grows only when new ones have used that up."""
+    live_blocks, blocks_per_check = 100 * MB // BLOCK_BYTES, MB // BLOCK_BYTES
+    blocks = peak_blocks = live_blocks
+
+    def memory_info() -> Mock:
+        nonlocal blocks, peak_blocks
+        blocks += blocks_per_check
+        peak_blocks = max(peak_blocks, blocks)
+        return Mock(rss=peak_blocks * BLOCK_BYTES)
+
+    def unfreeze() -> None:
+        nonlocal blocks
+        blocks = live_blocks
+
+    monkeypatch.setattr("psutil.Process", lambda: Mock(memory_info=memory_info))
+    monkeypatch.setattr("sys.getallocatedblocks", lambda: blocks)
+    monkeypatch.setattr("gc.collect", Mock())
+    monkeypatch.setattr("gc.unfreeze", unfreeze)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(600):
+            await collect_often(256 * MB)
+    monkeypatch.undo()
+    assert 132 * MB <= peak_blocks * BLOCK_BYTES < 136 * MB
 
 
 @pytest.mark.parametrize(
@@ -43,8 +79,8 @@ def test_all_objects_are_collected_when_memory_has_grown(limit: int | None, grow
 )
 def test_all_objects_are_collected_hourly_only_while_that_is_quick(took_s: float, blocks: int, repeats: bool) -> None:
     last = LastCollection(ended_s=0, took_s=took_s, resident_bytes=100 * MB, blocks=1000)
-    assert not last.must_repeat(PERIOD_S - 1, 100 * MB, None, lambda: blocks)
-    assert last.must_repeat(PERIOD_S, 100 * MB, None, lambda: blocks) == repeats
+    assert not last.must_repeat(PERIOD_S - 1, 100 * MB, None, blocks)
+    assert last.must_repeat(PERIOD_S, 100 * MB, None, blocks) == repeats
 
 
 @pytest.mark.virtual_time
