@@ -185,7 +185,7 @@ class RecordMoves:
                 continue
             if redrive.opened:
                 queue.after_dead_letter, queue.read_to = None, NOT_YET
-            elif queue.after_dead_letter is AfterDeadLetter.CLOSED and key is not None:
+            elif queue.after_dead_letter is AfterDeadLetter.CLOSED and key is not None and redrive.read_to != NOT_YET:
                 self._reopen_key(queue, key, redrive.read_to)
             self.store_and_schedule(queue)
             self._records.drop_if_unused(queue)

@@ -10,6 +10,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla.retries.core.attempts import NOT_YET
+
 
 class RedrivenRecord(NamedTuple):
     """A dead letter that is handled again."""
@@ -29,8 +31,10 @@ class Redrive(msgspec.Struct, frozen=True, omit_defaults=True):
     """The dead letters that are handled again."""
     dropped: Sequence[tuple[int, int]] = ()
     """The offsets and numbers of discarded dead letters. Records that wait for them are handled."""
-    read_to: int = 0
-    """The offset up to which the dead-letter topic was read."""
+    read_to: int = NOT_YET
+    """The offset up to which the dead-letter topic was read. A closed key opens, and its later dead letters are
+    redriven. A request about waiting records has none, because it may arrive after its record has closed the key.
+    """
     opened: bool = False
     """The partition's owner has read the dead letters that came since, and the key's new records are handled."""
     retry_now: Sequence[int] = ()

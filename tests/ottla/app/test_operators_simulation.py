@@ -154,8 +154,15 @@ def test_no_record_is_lost(part: int, monkeypatch: pytest.MonkeyPatch, caplog: p
             raise AssertionError(f"seed {seed}: {error}") from error
 
 
-def test_a_handler_is_removed_before_any_worker_has_seen_a_reset(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(202701040101, id="a handler is removed before any worker has seen a reset"),
+        pytest.param(202701050113, id="a record is given up after it has closed its key"),
+    ],
+)
+def test_a_rare_history(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(action_writer, "CLEAN_MIN", 20)
-    history = OperatedHistory(202701040101)
+    history = OperatedHistory(seed)
     simulate(history.play())
     history.check()

@@ -1,17 +1,24 @@
 """An operator can list the records that wait for a retry, and can end the wait."""
 
+from collections.abc import Callable, Coroutine
+
+import pytest
+
 from ottla import App, Retry
-from ottla.dead_letters.pending_retries import PendingRetries
+from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry
+from ottla.retries.core.policy import AfterExhaustion
 from ottla.testing import TestApp
+
+Request = Callable[[PendingRetries, list[PendingRetry]], Coroutine[None, None, None]]
 
 
 class Shop:
     """An app whose database is down."""
 
-    def __init__(self) -> None:
+    def __init__(self, after: AfterExhaustion = AfterExhaustion.SKIP) -> None:
         self.calls: list[str] = []
         self.app = App("shop")
-        self.app.listen("orders", retry=Retry(attempts=3))(self.handle)
+        self.app.listen("orders", retry=Retry(attempts=3, after_exhaustion=after))(self.handle)
 
     async def handle(self, value: str) -> None:
         """Record the call and fail."""
@@ -55,3 +62,20 @@ def test_giving_up_reaches_the_running_app() -> None:
         assert shop.calls.count("three") == before + 1
         test.advance("2m")
         assert "two" in shop.calls, "its key goes on"
+
+
+@pytest.mark.parametrize("late_request", [PendingRetries.give_up, PendingRetries.retry_now])
+def test_a_request_for_a_record_that_has_become_a_dead_letter_redrives_nothing(late_request: Request) -> None:
+    shop = Shop(AfterExhaustion.FOLLOW)
+    with TestApp(shop.app) as test:
+        test.send("orders", [("ann", "one"), ("ann", "two")])
+        test.advance("10m")
+        retries = test.run(pending(test).find())
+        test.run(pending(test).give_up(retries))
+        test.advance("1s")
+        shop.calls.clear()
+        test.run(late_request(pending(test), retries))
+        test.send("orders", [("ann", "three")])
+        test.advance("10m")
+        assert shop.calls == []
+        assert [dead_letter.value for dead_letter in test.read("shop.dead-letters")] == [b"one", b"two", b"three"]

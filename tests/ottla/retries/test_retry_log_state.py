@@ -1,6 +1,7 @@
 """The state that a replay of a retry log yields."""
 
 from ottla.records.record import Record
+from ottla.retries.core.attempts import NOT_YET
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
 from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType, copy_headers, original
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
@@ -46,6 +47,17 @@ def test_a_dead_letter_redriven_twice_returns_once() -> None:
         (RetryLogRecord(RetryRecordType.REDRIVE, 0), again),
     )
     assert not list(retry_state.waiting())
+
+
+def test_only_a_decision_about_dead_letters_opens_a_closed_key() -> None:
+    closed = (
+        RetryLogRecord(RetryRecordType.CLAIM),
+        RetryLogRecord(RetryRecordType.RESOLVED, 0, 7, how=Resolution.CLOSED),
+    )
+    request = RetryLogRecord(RetryRecordType.REDRIVE, 0)
+    for value in (b'{"given_up":[7]}', b'{"retry_now":[7]}', b"written by hand"):
+        assert read(*closed, (request, value)).closed == {b"ann": NOT_YET}
+    assert read(*closed, (request, Redrive(dropped=[(7, 3)], read_to=4).value())).closed == {b"ann": 4}
 
 
 def test_a_graceful_leave_does_not_count_as_a_crash() -> None:
