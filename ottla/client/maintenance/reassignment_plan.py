@@ -31,12 +31,14 @@ async def plan_moves(admin: Admin, topic: str, move_off: Sequence[int], replicat
     registered = [broker.node_id for broker in brokers]
     racks = {broker.node_id: broker.rack for broker in brokers if not broker.fenced}
     chosen = {metadata.name for metadata in await admin.topics([topic])} if topic else None
-    everything = placed_partitions(await admin.topics())
+    topics = await admin.topics()
+    everything = placed_partitions(topics)
     selected = [partition for partition in everything if chosen is None or partition.topic in chosen]
     if replication_factor is not None:
         return moves_to_factor(replication_factor, selected, racks, registered, everything, hosts_of(brokers))
-    # An unregistered node may still have replicas.
-    if unknown := {*move_off}.difference(registered, *(partition.replicas for partition in everything)):
+    # An unregistered node may still have replicas, including those that ongoing moves are about to remove.
+    assigned = (partition.replicas for metadata in topics for partition in metadata.partitions)
+    if unknown := {*move_off}.difference(registered, *assigned):
         raise NoSuchBrokerError(
             f"there is no node {min(unknown)} in the cluster; there are {','.join(map(str, registered))}"
         )

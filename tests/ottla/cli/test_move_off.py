@@ -1,11 +1,15 @@
 """Placing the replicas of a departing broker."""
 
+import asyncio
 from collections.abc import Collection
+from typing import Any, cast
 
 import pytest
 
 from ottla.client.maintenance.move_off import moves_off
+from ottla.client.maintenance.reassignment_plan import NoSuchBrokerError, plan_moves
 from ottla.client.maintenance.replica_placement import PlacedPartition, TooFewBrokersError
+from ottla.v1 import admin_pb2 as pb
 
 NO_RACKS = {1: "", 2: "", 3: "", 4: ""}
 
@@ -70,3 +74,20 @@ def test_an_unregistered_broker_without_a_replacement_is_just_removed() -> None:
         _moves(3, [PlacedPartition("a", 0, [3])], {}, registered={})
     with pytest.raises(TooFewBrokersError, match="node 3"):
         _moves(3, [PlacedPartition("a", 0, [3, 1, 2])], live, registered=[1, 2, 3])
+
+
+def test_an_unregistered_broker_can_be_named_until_its_last_replica_has_moved() -> None:
+    """A user who has begun the moves repeats the command with `--wait`."""
+
+    class Admin:
+        async def describe_cluster(self) -> pb.DescribeClusterResponse:
+            return pb.DescribeClusterResponse(brokers=[pb.Broker(node_id=1), pb.Broker(node_id=2)])
+
+        async def topics(self) -> list[pb.Topic]:
+            moving = pb.Partition(replicas=[1, 2, 5], adding_replicas=[2], removing_replicas=[5])
+            return [pb.Topic(name="a", partitions=[moving])]
+
+    admin = cast("Any", Admin())
+    assert asyncio.run(plan_moves(admin, "", [5], None)) == {}
+    with pytest.raises(NoSuchBrokerError, match="there is no node 6"):
+        asyncio.run(plan_moves(admin, "", [6], None))
