@@ -28,7 +28,11 @@ def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, clu
         pass
     assert broken.code == 1
     assert broken.facts["ok"] is False
-    assert any("node 3 is unavailable" in each for each in broken.facts["problems"])
+    # Until the controller has fenced the node, the check only knows that it does not respond.
+    problems = broken.facts["problems"]
+    assert any(problem.startswith(("node 3 is unavailable", "node 3 did not respond")) for problem in problems), (
+        problems
+    )
     waited = ottla("cluster check --wait 2s")
     assert waited.code == 1
     assert "node 3 is unavailable" in waited.err
