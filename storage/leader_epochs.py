@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 UNDEFINED_EPOCH = -1
 UNDEFINED_OFFSET = -1
+NO_BATCH_HAS_THIS_EPOCH = 1 << 32
+"""A check that expects this epoch at an offset finds the batch there damaged."""
 
 
 class EpochEnd(NamedTuple):

@@ -31,7 +31,7 @@ from ottla.storage.disk import Disk, DiskFile, shortage
 from ottla.storage.errors import LogDamagedError, LogOfflineError, SegmentDamagedError, UnreadableFileError
 from ottla.storage.indexes import active_index, index_files
 from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX, OffsetIndex
-from ottla.storage.leader_epochs import UNDEFINED, UNDEFINED_EPOCH, EpochEnd, LeaderEpochs
+from ottla.storage.leader_epochs import NO_BATCH_HAS_THIS_EPOCH, UNDEFINED, UNDEFINED_EPOCH, EpochEnd, LeaderEpochs
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import producers_at, replay, rewind_producers
@@ -43,8 +43,6 @@ from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX, REPLACED, UNREADA
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName, resolve
 from ottla.storage.work_steps import BATCHES_PER_STEP, run_steps
-
-_NO_BATCH_HAS_THIS_EPOCH = 1 << 32
 
 
 class RecoveredLog(NamedTuple):
@@ -113,7 +111,7 @@ class _Recovery(msgspec.Struct):
         is_known = offset < self.recovery_point and (incomplete_from is None or offset < incomplete_from)
         if is_known:
             return self.epochs.epoch_at(offset)
-        return _NO_BATCH_HAS_THIS_EPOCH if offset in self.out_of_order else UNDEFINED_EPOCH
+        return NO_BATCH_HAS_THIS_EPOCH if offset in self.out_of_order else UNDEFINED_EPOCH
 
     def is_unsynced_hole(self, segment: Segment, damaged: DamagedRange) -> bool:
         """Return whether a power cut explains damaged bytes. Raises OSError."""

@@ -5,6 +5,7 @@ as compaction does. So a crash leaves either of them. Damaged bytes for which th
 `<segment>.<first offset>.damaged`.
 """
 
+from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple, TypeVar
@@ -14,12 +15,13 @@ from ottla.records.buffer import Buffer
 from ottla.storage.compaction.compactor import Compactor
 from ottla.storage.disk import DiskFile, ReadAt
 from ottla.storage.errors import READ_ERRORS, DiskFullError, LogChangedError, LogDamagedError
+from ottla.storage.leader_epochs import NO_BATCH_HAS_THIS_EPOCH
 from ottla.storage.log_maintenance import LogMaintenance
 from ottla.storage.log_replay import producers_at, replay
 from ottla.storage.log_state import LogState
 from ottla.storage.lost_end import DAMAGED_SUFFIX, copy_pages
 from ottla.storage.segment import Segment
-from ottla.storage.segment_check import UNREADABLE, CheckResults, DamagedRange, IntactBatch, SegmentCheck
+from ottla.storage.segment_check import UNREADABLE, CheckResults, DamagedRange, EpochAt, IntactBatch, SegmentCheck
 from ottla.storage.segment_repair import PART_BYTES, RepairedFile
 from ottla.storage.work_steps import Steps, run_steps_in_turn
 
@@ -129,7 +131,7 @@ class LogRepair:
             await self._maintenance.checkpoint()
         twin = segment.twin()
         with job.reading() as read:
-            await job.in_background(twin.rescan(read, segment.span(log.epochs.merged(()).epoch_at)))
+            await job.in_background(twin.rescan(read, segment.span(_expected_epochs(log, segment))))
         async with self._maintenance.lock:
             job.require_valid()
             segment.take_over(twin)
@@ -316,6 +318,24 @@ class _Rewrite:
         await self._maintenance.checkpoint()
         if not await self._maintenance.replace([old], rewritten, self._job.is_valid, is_purge=is_purge):
             self._job.require_valid()
+
+
+def _expected_epochs(log: LogState, segment: Segment) -> EpochAt:
+    """Return the leader epochs for a check of the segment. A thread may use them.
+
+    An incomplete log has rebuilt its epochs without the damaged batches, so it cannot confirm these: they stay damaged
+    until a repair has copied them. A range that was only unreadable is read again like any other.
+    """
+    epochs = log.epochs.merged(())
+    if log.damage.is_complete:
+        return epochs.epoch_at
+    skipped = [damaged.offsets for damaged in segment.damage if damaged.reason != UNREADABLE]
+
+    def epoch_at(offset: int) -> int:
+        index = bisect_right(skipped, offset, key=lambda offsets: offsets.start)
+        return NO_BATCH_HAS_THIS_EPOCH if index and offset in skipped[index - 1] else epochs.epoch_at(offset)
+
+    return epoch_at
 
 
 @contextmanager

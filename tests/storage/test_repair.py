@@ -12,7 +12,6 @@ from ottla.records.batch import HEADER_BYTES, iter_headers
 from ottla.records.transactions import Marker, ProducerIdAndEpoch
 from ottla.simulator.disk import SimDisk, SimFile
 from ottla.simulator.loop import simulate
-from ottla.storage import log_checkpoint
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogDamagedError, UnusableCopyError
 from ottla.storage.indexes import index_files
@@ -116,13 +115,9 @@ async def test_producers_transactions_and_epochs_are_right_after_a_repair(seed: 
     rng, intact, log = random.Random(seed), await transactional_log(seed), await transactional_log(seed)
     disk, segment = disk_of(log), rng.choice(log.segments[:-1])
     data, at = disk.files()[segment.path], rng.randrange(segment.size)
-    spared = [".log"]
     match rng.choice(["flip", "garbage", "shrink", "remove"]):
         case "flip":
-            disk.flip_bit(segment.path, at, bit := rng.randrange(8))
-            if bit == 0 and any(at == position + 15 for position, _ in iter_headers(data)):
-                # The batch now has a neighbouring leader epoch. The fault model needs the checkpoint for that.
-                spared.append(log_checkpoint.FILE_NAME)
+            disk.flip_bit(segment.path, at, rng.randrange(8))
         case "garbage":
             disk.overwrite(segment.path, (data[:at] + rng.randbytes(150) + data[at + 150 :])[: len(data)])
         case "shrink":
@@ -130,7 +125,7 @@ async def test_producers_transactions_and_epochs_are_right_after_a_repair(seed: 
         case _:
             await disk.remove(segment.path)
     for path in list(disk.files()):
-        if not path.endswith(tuple(spared)) and rng.random() < 0.1:
+        if not path.endswith(".log") and rng.random() < 0.1:
             disk.flip_bit(path, 16)
     for _ in range(rng.randrange(3)):
         log = restart(log)
@@ -147,11 +142,16 @@ async def test_producers_transactions_and_epochs_are_right_after_a_repair(seed: 
     assert_equal(log, intact)
 
 
-@pytest.mark.parametrize("offset", [6, 7, 12])
-async def test_a_batch_that_has_got_the_previous_leader_epoch_is_repaired(offset: int) -> None:
-    intact, log = await plain_log(), await plain_log()
-    previous_epoch = intact.epoch_at(offset) - 1
-    disk_of(log).patch(log.segments[offset // 5].path, offset % 5 * SIZE + 12, previous_epoch.to_bytes(4))
+@pytest.mark.parametrize("loses_checkpoint", [False, True])
+@pytest.mark.parametrize(("offset", "epoch"), [(2, 3), (12, 1), (18, 2), (19, 2), (27, 3)])
+async def test_a_batch_with_another_leader_epoch_is_repaired(offset: int, epoch: int, loses_checkpoint: bool) -> None:
+    intact, log = await transactional_log(1), await transactional_log(1)
+    await log.checkpoint()
+    path = next(segment.path for segment in log.segments if offset < segment.end_offset)
+    position = next(at for at, header in iter_headers(disk_of(log).files()[path]) if header.base_offset == offset)
+    disk_of(log).patch(path, position + 12, epoch.to_bytes(4))
+    if loses_checkpoint:
+        disk_of(log).flip_bit("t-0/log.checkpoint", 16)
     log = restart(log)
     assert offset in unreadable_offsets(log, intact)
     await repair(log, copies_from(intact))
