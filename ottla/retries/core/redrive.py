@@ -32,8 +32,8 @@ class Redrive(msgspec.Struct, frozen=True, omit_defaults=True):
     dropped: Sequence[tuple[int, int]] = ()
     """The offsets and numbers of discarded dead letters. Records that wait for them are handled."""
     read_to: int = NOT_YET
-    """The offset up to which the dead-letter topic was read. A closed key opens, and its later dead letters are
-    redriven. A request about waiting records has none, because it may arrive after its record has closed the key.
+    """The offset up to which the dead-letter topic was read. If it is set, a closed key opens and its later dead
+    letters are redriven. `retry_now` and `given_up` leave it unset, because they may arrive after the key was closed.
     """
     opened: bool = False
     """The partition's owner has read the dead letters that came since, and the key's new records are handled."""

@@ -29,10 +29,8 @@ def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, clu
     assert broken.code == 1
     assert broken.facts["ok"] is False
     # Until the controller has fenced the node, the check only knows that it does not respond.
-    problems = broken.facts["problems"]
-    assert any(problem.startswith(("node 3 is unavailable", "node 3 did not respond")) for problem in problems), (
-        problems
-    )
+    reports = "node 3 is unavailable", "node 3 did not respond"
+    assert any(problem.startswith(reports) for problem in broken.facts["problems"]), broken.out
     waited = ottla("cluster check --wait 2s")
     assert waited.code == 1
     assert "node 3 is unavailable" in waited.err
