@@ -30,7 +30,7 @@ TOPIC_GROWTH_LEVEL = 7
 """All nodes can read `TopicGrowth`."""
 PULL_OPTIONS_LEVEL = 7
 """No group's coordinator ignores `max_deliveries` and `start` of a forwarded Pull."""
-LATEST_METADATA_LEVEL = 7
+LATEST_METADATA_LEVEL = 8
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)

@@ -13,6 +13,8 @@ ACTIVE_INDEX_LEVEL = 7
 """The first level at which a log's checkpoint has the indexes of its active segment, and recent producer snapshots."""
 CURSOR_KEYS_LEVEL = 7
 """The first level at which a cursor says which keys its read had, and whether it began with `tail`."""
+LEVEL_8 = 8
+"""The first level at which no node is older than 0.6.0. Everything that 0.5.0 cannot read or do waits for it."""
 
 
 class UnknownFormatError(OttlaError):

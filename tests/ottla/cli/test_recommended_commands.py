@@ -54,7 +54,7 @@ COMMANDS = {
     "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
     "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
     "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
-    "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 7", OPERATIONS),
+    "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 8", OPERATIONS),
     "ottla cluster rebalance": Recommended(
         "ottla cluster rebalance",
         "tests/simulation/test_hosts.py::test_a_check_warns_of_replicas_on_one_host_and_a_rebalance_separates_them",
