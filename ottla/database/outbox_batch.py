@@ -39,10 +39,9 @@ class OutboxBatch:
         """
         self._producer = producer
         self._closed = closed
-        self.sent: list[int] = []
-        """The ids of sent rows."""
-        self.refused: dict[int, str] = {}
-        """Row id -> why the topic refuses this record."""
+        self.sent: list[Waiting] = []
+        self.refused: list[tuple[Waiting, str]] = []
+        """Each row with the reason why the topic refuses it."""
         self._is_interrupted = False
         """Whether the topic accepts nothing at the moment. Later rows must not overtake those that failed."""
 
@@ -66,7 +65,7 @@ class OutboxBatch:
                 break
             (error,) = await self._deliver(row)
             if self._is_refused(row, error):
-                self.refused[row.id] = str(error)
+                self.refused.append((row, str(error)))
                 log.error(
                     "record %d of ottla_outbox was refused and stays there; set its error to NULL to send it again: %s",
                     row.id,
@@ -99,7 +98,7 @@ class OutboxBatch:
     def _is_refused(self, row: Waiting, error: OttlaError | None) -> bool:
         """Return whether the error is about this record or others of its batch. Other results are recorded here."""
         if error is None:
-            self.sent.append(row.id)
+            self.sent.append(row)
         elif error.retriable or not isinstance(error, REFUSALS) or error.code in TOPIC_ERRORS:
             if not self._is_interrupted:
                 self._closed.add(row.topic, error)

@@ -1,10 +1,10 @@
 """Queries for the outbox rows that wait to be sent."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from sqlalchemy import Connection, Row, bindparam, delete, func, literal, select, update
+from sqlalchemy import ColumnElement, Connection, Row, bindparam, delete, func, literal, select, update
 
 from ottla.database.tables import outbox
 
@@ -45,7 +45,9 @@ def next_rows(connection: Connection, name: str, skipped: Sequence[str]) -> Sequ
         ids.append(number)
     if not ids:
         return ()
-    return connection.execute(select(outbox).where(outbox.c.id.in_(ids)).order_by(outbox.c.id)).all()
+    # As in `settle`, an id may belong to another row by now.
+    rows = select(outbox).where(outbox.c.id.in_(ids), WAITS, outbox.c.topic.not_in(skipped)).order_by(outbox.c.id)
+    return connection.execute(rows, {"outbox": name}).all()
 
 
 def oldest_row_age_s(connection: Connection, name: str) -> float | None:
@@ -58,9 +60,17 @@ def oldest_row_age_s(connection: Connection, name: str) -> float | None:
     return max(0.0, (datetime.now(UTC) - added_at.replace(tzinfo=added_at.tzinfo or UTC)).total_seconds())
 
 
-def settle(connection: Connection, sent: Sequence[int], refused: Mapping[int, str]) -> None:
-    """Delete the sent rows, and store the reason in the refused ones. Both are given by id."""
+def settle(connection: Connection, sent: Sequence[Waiting], refused: Sequence[tuple[Waiting, str]]) -> None:
+    """Delete the sent rows, and store the reason in the refused ones."""
     if sent:
-        connection.execute(delete(outbox).where(outbox.c.id.in_(sent)))
-    for number, reason in refused.items():
-        connection.execute(update(outbox).where(outbox.c.id == number).values(error=reason))
+        connection.execute(delete(outbox).where(_is_one_of(sent)))
+    for row, reason in refused:
+        connection.execute(update(outbox).where(_is_one_of([row])).values(error=reason))
+
+
+def _is_one_of(rows: Sequence[Waiting]) -> ColumnElement[bool]:
+    """An id does not identify a row: another sender may have deleted it, and SQLite then gives the id to a new one.
+
+    The headers do, because they include the record's UUID.
+    """
+    return outbox.c.id.in_([row.id for row in rows]) & outbox.c.headers.in_([row.headers for row in rows])

@@ -17,7 +17,7 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
-from ottla.database import Database, Outbox, lease, relay
+from ottla.database import Database, Outbox, lease, relay, waiting
 from ottla.database.errors import DatabaseError
 from ottla.database.tables import outbox as table
 from ottla.payloads.errors import PayloadError
@@ -304,3 +304,16 @@ def test_a_leader_failure_loses_no_records(engine: Engine, outbox: Outbox, ottla
 
     asyncio.run(work())
     assert numbers_by_key(ottla_cluster.read(topic)) == in_order(2000)
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_replaced_sender_leaves_new_rows_alone(engine: Engine, outbox: Outbox, is_refused: bool) -> None:
+    """SQLite gives the ids of deleted rows to new ones."""
+    with engine.begin() as connection:
+        outbox.add(connection, "orders", "same")
+        (in_flight,) = waiting.next_rows(connection, "default", [])
+        waiting.settle(connection, [in_flight], [])
+        assert not waiting.next_rows(connection, "default", [])
+        outbox.add(connection, "orders", "same")
+        waiting.settle(connection, [] if is_refused else [in_flight], [(in_flight, "too large")] if is_refused else [])
+        assert len(waiting.next_rows(connection, "default", [])) == 1
