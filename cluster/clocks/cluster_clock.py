@@ -67,10 +67,16 @@ class ClusterClock(LoopClock):
         return corrected_ms
 
     @property
+    def agrees(self) -> bool:
+        """Whether the machine's clock is correct, as far as this broker can know."""
+        self._correct_time(self.shown_ms())
+        return self._corrected_time.agrees
+
+    @property
     def may_delete(self) -> bool:
         """Whether records may be deleted because of their age."""
         self._correct_time(self.shown_ms())
-        return self._corrected_time.agrees
+        return self._corrected_time.may_delete(self.now_ms())
 
     def compared(self, reply: HeartbeatReply, sent_ms: int, node_id: int) -> None:
         """Process the reply to a heartbeat that was sent at `sent_ms` (monotonic)."""

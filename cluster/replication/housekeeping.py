@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from typing import Protocol
 
 from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
 from ottla.cluster.event_loop.slices import in_slices
@@ -38,6 +39,15 @@ of other logs, so each topic gets a table of only 3 MB for its keys.
 """
 
 
+class CheckedClock(Clock, Protocol):
+    """A clock that is compared with those of the other brokers."""
+
+    @property
+    def agrees(self) -> bool:
+        """Whether it counts as correct. After a jump, `may_delete` follows only later."""
+        ...
+
+
 class _Backlog:
     """Tracks whether some logs have more bytes to compact than at the first measurement."""
 
@@ -66,7 +76,7 @@ class Housekeeping:
     def __init__(
         self,
         replicas: ReplicaManager,
-        clock: Clock,
+        clock: CheckedClock,
         config: DynamicConfig,
         metadata: Metadata,
         interval_ms: int = 30_000,
@@ -174,7 +184,7 @@ class Housekeeping:
     def read_clock(self) -> tuple[int, bool]:
         """Return the wall clock, and whether it is reliable enough to delete records by age."""
         now_ms, may_delete = self._clock.wall_ms(), self._clock.may_delete
-        if may_delete:
+        if self._clock.agrees:
             self.correct_times()
         return now_ms, may_delete
 

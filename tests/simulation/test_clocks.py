@@ -34,7 +34,7 @@ async def started(seed: int, nodes: int) -> SimCluster:
     """Start a cluster whose topic has several small segments; retention is checked every second."""
     cluster = SimCluster(seed, nodes, log_retention_check_interval_ms=1000)
     cluster.start_all()
-    configs = {"segment.bytes": "1048576"}
+    configs = {"segment.bytes": "1048576", "retention.ms": str(7 * DAY_MS)}
     await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes), **configs)
     await until(lambda: all(agrees(each) for each in cluster.brokers()), 10.0, "clocks that agree")
     broker = cluster.node(leader_id(cluster) or 0).broker
@@ -200,9 +200,26 @@ async def test_a_clock_that_was_set_right_everywhere_is_believed() -> None:
     cluster = await started(4, 3)
     for node in cluster.nodes:
         node.clock_off_ms = 2 * HOUR_MS
-    await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
+    await until(lambda: all(broker.clock.agrees for broker in cluster.brokers()), 5.0, "clocks that agree")
     for broker in cluster.brokers():
         assert broker.clock.wall_ms() - cluster.wall_ms() > HOUR_MS
+    await cluster.stop()
+
+
+@pytest.mark.parametrize("nodes", [1, 2, 3])
+async def test_expiry_waits_when_all_clocks_jump_ahead(nodes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The nodes restart first, because a process corrects the times of the records that it has written itself."""
+    monkeypatch.setattr(corrected_time, "ACCEPTED_MS", 20_000)
+    cluster = await started(4, nodes)
+    for node in cluster.nodes:
+        await node.leave()
+    cluster.start_all()
+    await leading(cluster)
+    for node in cluster.nodes:
+        node.clock_off_ms = 9 * DAY_MS
+    await asyncio.sleep(15.0)
+    assert starts(cluster) == {0}
+    await until(lambda: 0 not in starts(cluster), 15.0, "expiry by the new time")
     await cluster.stop()
 
 
@@ -218,7 +235,7 @@ def test_setting_the_clocks_expires_nothing(nodes: int, days: int, monkeypatch: 
         for node in cluster.nodes:
             node.clock_off_ms = days * DAY_MS
         cluster.start_all()
-        configs = {"segment.bytes": "1048576"}
+        configs = {"segment.bytes": "1048576", "retention.ms": str(7 * DAY_MS)}
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes), **configs)
         await create_offsets_topic(cluster)
         await commit(await serving(cluster), "idle", {0: 7})

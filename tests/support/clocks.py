@@ -21,6 +21,10 @@ class SetClock:
         self.wall = wall
         self.may_delete = may_delete
 
+    @property
+    def agrees(self) -> bool:
+        return self.may_delete
+
     def now_s(self) -> float:
         return self.seconds
 

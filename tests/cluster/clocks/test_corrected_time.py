@@ -75,3 +75,29 @@ def test_the_last_live_broker_trusts_its_clock_only_if_others_have_confirmed_it(
     time.compared(NOON_MS, NOON_MS, 0, alone=False)
     time.compared(-1, NOON_MS, 0, alone=False)
     assert time.agrees
+
+
+def may_delete_after(time: CorrectedTime, now_ms: int, off_ms: int) -> bool:
+    """All clocks are wrong by the same amount."""
+    time.compared(NOON_MS + now_ms + off_ms, NOON_MS + now_ms + off_ms, now_ms, alone=False)
+    assert time.agrees
+    return time.may_delete(now_ms)
+
+
+def test_expiry_waits_after_all_clocks_have_jumped_ahead() -> None:
+    time = CorrectedTime()
+    assert may_delete_after(time, 0, 0)
+    assert not may_delete_after(time, 1, DAY_MS)
+    assert may_delete_after(time, 2, 0), "the clocks are right again"
+    assert not may_delete_after(time, 3, DAY_MS)
+    time.compared(-1, NOON_MS + DAY_MS + 4, 4, alone=False)
+    assert not time.may_delete(4), "a new controller does not know the median yet"
+    assert not may_delete_after(time, 2 + ACCEPTED_MS, DAY_MS)
+    assert may_delete_after(time, 3 + ACCEPTED_MS, DAY_MS)
+    assert not may_delete_after(time, 4 + ACCEPTED_MS, 2 * DAY_MS)
+
+
+def test_expiry_does_not_wait_for_clocks_that_drift_or_are_set_back() -> None:
+    time = CorrectedTime()
+    assert all(may_delete_after(time, 60_000 * minute, minute * SKEW_MAX_MS // 2) for minute in range(100))
+    assert may_delete_after(time, 6_000_000, -DAY_MS)
