@@ -4,7 +4,6 @@ import os
 import re
 import sys
 from collections.abc import AsyncIterator, Iterator
-from datetime import datetime
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -15,6 +14,7 @@ from ottla.cli import common
 from ottla.cli.completion import Topic
 from ottla.cli.lines import lines
 from ottla.cli.terminal import echo
+from ottla.cli.times import FORMATS, time_ms
 from ottla.common.wording import counted
 
 Tombstones = Annotated[
@@ -178,12 +178,7 @@ def consume(
     ] = None,
     from_beginning: Annotated[bool, typer.Option("--from-beginning", help="Start at the oldest record.")] = False,
     offset: From = "",
-    timestamp: Annotated[
-        str,
-        typer.Option(
-            "--timestamp", "-t", help="Start at a time, such as 2026-11-23T12:00:00 or milliseconds since 1970."
-        ),
-    ] = "",
+    timestamp: Annotated[str, typer.Option("--timestamp", "-t", help=f"Start at a time, {FORMATS}.")] = "",
     max_messages: Annotated[
         int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
     ] = None,
@@ -245,7 +240,7 @@ def consume(
 
 def _start(offset: str, timestamp: str) -> Any:
     if timestamp:
-        return ("timestamp", milliseconds(timestamp))
+        return ("timestamp", time_ms(timestamp, "--timestamp"))
     if not offset or offset == "latest":
         return "latest"
     if offset == "earliest":
@@ -258,23 +253,10 @@ def _start(offset: str, timestamp: str) -> Any:
         ) from None
 
 
-def milliseconds(text: str, option: str = "--timestamp") -> int:
-    """Parse a time, and return milliseconds since 1970. Exits with usage help that names the option."""
-    if text.isdigit():
-        return int(text)
-    try:
-        return round(datetime.fromisoformat(text).astimezone().timestamp() * 1000)
-    except ValueError:
-        raise typer.BadParameter(
-            f"{text!r} is not a valid time: use the format 2026-11-23T12:00:00, or milliseconds since 1970",
-            param_hint=option,
-        ) from None
-
-
 def offsets(
     topic: Topic,
     timestamp: Annotated[
-        str, typer.Option("--timestamp", "-t", help="Also show the first offset at or after this time.")
+        str, typer.Option("--timestamp", "-t", help=f"Also show the first offset at or after a time, {FORMATS}.")
     ] = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
@@ -283,7 +265,7 @@ def offsets(
     from ottla.client.admin import Admin
     from ottla.client.offsets import OffsetSpec
 
-    when = milliseconds(timestamp) if timestamp else None
+    when = time_ms(timestamp, "--timestamp") if timestamp else None
 
     async def work() -> list[dict[str, Any]]:
         async with Admin(bootstrap) as admin:

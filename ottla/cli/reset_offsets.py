@@ -9,6 +9,7 @@ import typer
 from ottla.cli import common
 from ottla.cli.groups import AllGroups, Groups, names, now_ms, parse_topic_partitions, require_groups
 from ottla.cli.terminal import echo, write_data
+from ottla.cli.times import FORMATS, echo_time, time_ms
 
 Topics = Annotated[
     list[str] | None,
@@ -24,9 +25,7 @@ ToOffset = Annotated[int | None, typer.Option(metavar="OFFSET", help="Reset to t
 ShiftBy = Annotated[
     int | None, typer.Option(metavar="N", help="Shift by this number of records; a negative number goes back.")
 ]
-ToDatetime = Annotated[
-    str, typer.Option(metavar="YYYY-MM-DDTHH:MM:SS", help="Reset to this time, in UTC unless it has a time zone.")
-]
+ToDatetime = Annotated[str, typer.Option(metavar="TIME", help=f"Reset to a time, {FORMATS}.")]
 ByDuration = Annotated[str, typer.Option(metavar="PnDTnHnMnS", help="Reset to the current time minus this duration.")]
 FromFile = Annotated[
     Path | None,
@@ -74,6 +73,9 @@ def reset_offsets(
     require_groups(group, all_groups)
     if dry_run and execute:
         raise typer.BadParameter("use only one of --dry-run and --execute")
+    to_time_ms = time_ms(to_datetime, "--to-datetime") if to_datetime else None
+    if to_time_ms is not None:
+        echo_time("--to-datetime", to_time_ms)
     planned = common.ask(
         moves(
             bootstrap,
@@ -86,7 +88,7 @@ def reset_offsets(
                 to_current=to_current,
                 to_offset=to_offset,
                 shift_by=shift_by,
-                to_datetime=to_datetime,
+                to_time_ms=to_time_ms,
                 by_duration=by_duration,
                 from_file=from_file,
                 execute=execute,
@@ -132,14 +134,14 @@ class RequestedReset(NamedTuple):
         from ottla.client.offset_reset import Scenario
 
         to_offset, shift_by, from_file = options["to_offset"], options["shift_by"], options["from_file"]
-        to_datetime, by_duration = options["to_datetime"], options["by_duration"]
+        to_time_ms, by_duration = options["to_time_ms"], options["by_duration"]
         given = {
             Scenario.EARLIEST: options["to_earliest"],
             Scenario.LATEST: options["to_latest"],
             Scenario.CURRENT: options["to_current"],
             Scenario.OFFSET: to_offset is not None,
             Scenario.SHIFT: shift_by is not None,
-            Scenario.TIME: bool(to_datetime) + bool(by_duration),
+            Scenario.TIME: (to_time_ms is not None) + bool(by_duration),
             Scenario.FILE: from_file is not None,
         }
         if sum(given.values()) != 1:
@@ -155,22 +157,19 @@ class RequestedReset(NamedTuple):
             parse_topic_partitions(options["topic"] or []),
             scenario,
             to_offset if to_offset is not None else shift_by or 0,
-            _time_ms(to_datetime, by_duration),
+            _time_ago_ms(by_duration) if to_time_ms is None else to_time_ms,
             from_file.read_text(encoding="utf-8-sig") if from_file is not None else None,
             options["execute"],
         )
 
 
-def _time_ms(to_datetime: str, by_duration: str) -> int:
-    from ottla.client.offset_reset import datetime_ms, duration_ms
+def _time_ago_ms(by_duration: str) -> int:
+    from ottla.client.offset_reset import duration_ms
 
     try:
-        if to_datetime:
-            return datetime_ms(to_datetime)
         return now_ms() - duration_ms(by_duration) if by_duration else -1
     except ValueError as error:
-        hint = "--to-datetime" if to_datetime else "--by-duration"
-        raise typer.BadParameter(str(error), param_hint=hint) from None
+        raise typer.BadParameter(str(error), param_hint="--by-duration") from None
 
 
 async def moves(bootstrap: str, request: RequestedReset) -> list[Any]:

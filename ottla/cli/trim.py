@@ -1,12 +1,14 @@
 """`ottla topics trim`: deletes old records of a topic."""
 
+import sys
 from typing import Annotated
 
 import typer
 
 from ottla.cli import common
 from ottla.cli.completion import Topic
-from ottla.cli.records import milliseconds
+from ottla.cli.times import FORMATS, echo_time, time_ms
+from ottla.common.clock import real_time
 
 
 def trim(
@@ -18,16 +20,12 @@ def trim(
         ),
     ] = "",
     timestamp: Annotated[
-        str,
-        typer.Option(
-            "--timestamp",
-            "-t",
-            help="Delete the records before this time, such as 2026-11-23T12:00:00 or milliseconds since 1970.",
-        ),
+        str, typer.Option("--timestamp", "-t", help=f"Delete the records before a time, {FORMATS}.")
     ] = "",
     partition: Annotated[
         list[int] | None, typer.Option("--partition", "-p", help="A partition to trim. Can be repeated. Default: all.")
     ] = None,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation in a terminal.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
@@ -39,7 +37,13 @@ def trim(
         raise typer.BadParameter("use --offset or --timestamp")
     if offset and offset != "latest" and not offset.isdigit():
         raise typer.BadParameter(f"{offset!r} is neither latest nor a number", param_hint="--offset")
-    before_ms = milliseconds(timestamp) if timestamp else None
+    before_ms = _past_time_ms(timestamp) if timestamp else None
+    if not yes and sys.stdin.isatty():
+        limit = f"offset {offset}" if offset else "that time"
+        records = "all records" if offset == "latest" else f"the records before {limit}"
+        place = ", ".join(f"{topic}-{number}" for number in partition) if partition else f"every partition of {topic}"
+        if not typer.confirm(f"Permanently delete {records} in {place}?", err=True):
+            common.fail("nothing was deleted")
 
     async def work() -> list[tuple[int, int]]:
         from ottla.client.admin import Admin
@@ -55,3 +59,14 @@ def trim(
         [{"topic": topic, "partition": number, "log_start_offset": start} for number, start in starts],
         *(f"{topic}-{number} now begins at offset {start}" for number, start in starts),
     )
+
+
+def _past_time_ms(text: str) -> int:
+    before_ms = time_ms(text, "--timestamp")
+    echo_time("--timestamp", before_ms)
+    if before_ms > real_time.time_ns() // 1_000_000:
+        raise typer.BadParameter(
+            f"{text!r} is in the future: give an earlier time, or delete all records with --offset latest",
+            param_hint="--timestamp",
+        )
+    return before_ms

@@ -7,8 +7,8 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.backup import output
-from ottla.cli.records import milliseconds
 from ottla.cli.terminal import as_line, echo
+from ottla.cli.times import time_ms
 from ottla.cli.topic_sizes import human
 from ottla.common.clock import real_time
 from ottla.common.wording import counted
@@ -37,7 +37,7 @@ At = Annotated[
     typer.Option(
         "--at",
         metavar="TIME",
-        parser=lambda text: min(milliseconds(text, "--at"), 2**63 - 1),
+        parser=lambda text: time_ms(text, "--at"),
         help="Ignore restore points after this time, such as 2026-11-23T12:00:00 (local time) or one from the list.",
     ),
 ]

@@ -10,6 +10,7 @@ from ottla.cli import common
 from ottla.cli.backup import output
 from ottla.cli.backup.commands import At, ClusterId, Source
 from ottla.cli.terminal import as_line, echo
+from ottla.cli.times import echo_time
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
 
@@ -63,7 +64,8 @@ def restore(
     """
     if not topic and (new_name or topic_id or topic is not None):
         raise typer.BadParameter("give the name of the topic to restore", param_hint="--topic")
-
+    if at_ms is not None:
+        echo_time("--at", at_ms)
     if topic and not topic_id and at_ms is None and not json and sys.stdin.isatty():
         topic_id = _ask_for_topic(bootstrap, url, cluster_id, topic)
 

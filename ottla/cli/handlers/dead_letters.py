@@ -12,8 +12,8 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import Group, topic_names
-from ottla.cli.records import milliseconds
 from ottla.cli.terminal import echo
+from ottla.cli.times import FORMATS, echo_time, time_ms
 from ottla.common.durations import DurationError, seconds
 from ottla.common.stop_signals import on_stop_signal
 from ottla.common.wording import counted
@@ -43,9 +43,7 @@ Exception_ = Annotated[
 Since = Annotated[
     str,
     typer.Option(
-        "--since",
-        help="Only those that became dead letters after this time: 2h (ago), 2026-11-23T12:00:00, or milliseconds "
-        "since 1970.",
+        "--since", help=f"Only those that became dead letters within a duration such as 2h, or after a time {FORMATS}."
     ),
 ]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
@@ -211,6 +209,7 @@ async def _decide(
 
     if numbers and filters:
         raise typer.BadParameter("use either numbers or filter options")
+    _echo_since(filters)
     async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
         entries = await _named(dead_letters, numbers) if numbers else await dead_letters.find(**filters)
         if len(entries) > 1 and not yes:
@@ -243,6 +242,7 @@ async def _redrive_periodically(group: str, bootstrap: str, filters: Mapping[str
     """Redrive repeatedly until SIGTERM or Ctrl-C. Errors of the cluster are retried at the next interval."""
     from ottla.dead_letters.dead_letters import DeadLetters
 
+    _echo_since(filters)
     stopped = asyncio.Event()
     with on_stop_signal(stopped.set, later=stopped.set):
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
@@ -266,7 +266,12 @@ def _filter_arguments(topic: str, key: str, exception: str, since: str) -> dict[
     return {name: value for name, value in filters.items() if value}
 
 
+def _echo_since(filters: Mapping[str, Any]) -> None:
+    if "since" in filters:
+        echo_time("--since", round(filters["since"].timestamp() * 1000))
+
+
 def _time(text: str) -> datetime:
     with suppress(DurationError):
         return datetime.now(UTC) - timedelta(seconds=seconds(text, "--since"))
-    return datetime.fromtimestamp(milliseconds(text, "--since") / 1000, UTC)
+    return datetime.fromtimestamp(time_ms(text, "--since") / 1000, UTC)

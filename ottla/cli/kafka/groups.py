@@ -253,7 +253,12 @@ def _reset(args: argparse.Namespace, request: Any) -> None:
 
 def _requested_reset(args: argparse.Namespace) -> Any:
     from ottla.cli.reset_offsets import RequestedReset
+    from ottla.client.offset_reset import datetime_ms
 
+    try:
+        to_time_ms = datetime_ms(args.to_datetime) if args.to_datetime else None
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--to-datetime") from None
     return RequestedReset.of(
         group=args.group,
         topic=args.topic,
@@ -263,7 +268,7 @@ def _requested_reset(args: argparse.Namespace) -> Any:
         to_current=args.to_current,
         to_offset=args.to_offset,
         shift_by=args.shift_by,
-        to_datetime=args.to_datetime,
+        to_time_ms=to_time_ms,
         by_duration=args.by_duration,
         from_file=args.from_file,
         execute=args.execute,

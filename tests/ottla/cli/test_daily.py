@@ -79,9 +79,10 @@ def test_old_records_are_deleted_and_the_topic_stays(ottla: Ottla) -> None:
     ottla("produce trimmed", stdin="a\nb\nc\n")
     assert ottla("topics trim trimmed --offset 1 --json").facts[0]["log_start_offset"] == 1
     assert ottla("consume trimmed --from-beginning -e").out == "b\nc\n"
-    ottla("topics trim trimmed --timestamp 1")
+    ottla("topics trim trimmed --timestamp 2001-01-01")
     assert ottla("consume trimmed --from-beginning -e").out == "b\nc\n"
-    assert ottla("topics trim trimmed -t 4102444800000 --json").facts[0]["log_start_offset"] == 3
+    last_ms = int(ottla("consume trimmed -o 2 -e --format %T").out)
+    assert ottla(f"topics trim trimmed -t {last_ms + 1} --json").facts[0]["log_start_offset"] == 3
     ottla("produce trimmed", stdin="d\n")
     ottla("topics trim trimmed --offset latest")
     assert ottla("consume trimmed --from-beginning -e").out == ""

@@ -171,7 +171,7 @@ def test_a_failed_node_is_reported_with_its_last_log_lines(tmp_path: Path) -> No
         (
             "groups reset-offsets g --all-topics --to-datetime soon",
             2,
-            "'soon' is not a time such as 2026-11-23T12:00:00",
+            "'soon' is not a valid time: use one such as 2026-11-23T12:00:00",
         ),
         ("health --address 127.0.0.1:1", 1, "127.0.0.1:1: connection refused; --address"),
     ],

@@ -11,8 +11,8 @@ import structlog
 from structlog.testing import capture_logs
 
 from ottla import Admin, Consumer
+from ottla.cli import times
 from ottla.cli.backup.output import exact_time, follow_restore
-from ottla.cli.records import milliseconds
 from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.records import TopicPartition
@@ -256,7 +256,7 @@ async def test_restore_points_are_listed_and_verified_in_parts(monkeypatch: pyte
 
 def test_a_printed_time_is_read_back_exactly() -> None:
     times_ms = [*range(1_800_000_000_000, 1_800_000_001_000), *range(2_150_000_000_000, 2_150_000_001_000)]
-    assert [milliseconds(exact_time(time_ms)) for time_ms in times_ms] == times_ms
+    assert [times.time_ms(exact_time(time_ms), "--at") for time_ms in times_ms] == times_ms
 
 
 @pytest.mark.parametrize("own_url", ["", "s3://other"])
