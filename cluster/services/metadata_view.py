@@ -188,6 +188,12 @@ class MetadataView:
         """Return a topic's min.insync.replicas, whether it is set on the topic or inherited."""
         return int(topic_value(self.settings_layers(topic_resource(topic)), "min.insync.replicas"))
 
+    def has_retention(self, topic: str) -> bool:
+        """Return whether a topic deletes records by age or size, by its own or by inherited settings."""
+        layers = self.settings_layers(topic_resource(topic))
+        is_limited = any(topic_value(layers, name) >= 0 for name in ("retention.ms", "retention.bytes"))
+        return is_limited and "delete" in topic_value(layers, "cleanup.policy")
+
     def own_settings_layers(self) -> ConfigLayers:
         """Return the settings of this node: cluster-wide, for this broker, and from its configuration file."""
         return config_layers(self.image, node_id=self._node_id, static=self._static)

@@ -54,7 +54,7 @@ REPLICATION = Format("replication protocol")
 DELAYED_RECORD = Format("delayed record")
 MANIFEST = Format("manifest")
 RESTORE_POINT = Format("restore point")
-CURSOR = Format("cursor", (1, CURSOR_KEYS_LEVEL))
+CURSOR = Format("cursor", (1, CURSOR_KEYS_LEVEL, LEVEL_8))
 
 # A node writes these before it knows the level, so they keep their version and only get optional fields.
 IDENTITY_FILE = Format("identity file")

@@ -434,6 +434,8 @@ class Topic(_message.Message):
     MAX_MESSAGE_BYTES_FIELD_NUMBER: _builtins.int
     USES_OBJECT_STORE_FIELD_NUMBER: _builtins.int
     MIN_INSYNC_REPLICAS_FIELD_NUMBER: _builtins.int
+    ORIGINAL_PARTITIONS_FIELD_NUMBER: _builtins.int
+    HAS_RETENTION_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.str
     """A UUID in its usual text form."""
@@ -444,6 +446,10 @@ class Topic(_message.Message):
     """Whether it is backed up or has remote records. DescribeLogDirs has the details."""
     min_insync_replicas: _builtins.int
     """Its min.insync.replicas, whether set on the topic or inherited."""
+    original_partitions: _builtins.int
+    """The number of partitions before it gained any; the current number if it never has, or only below metadata level 7."""
+    has_retention: _builtins.bool
+    """Whether it deletes records by age or size, by its own or by inherited settings."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
@@ -464,10 +470,12 @@ class Topic(_message.Message):
         max_message_bytes: _builtins.int = ...,
         uses_object_store: _builtins.bool = ...,
         min_insync_replicas: _builtins.int = ...,
+        original_partitions: _builtins.int = ...,
+        has_retention: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "min_insync_replicas", b"min_insync_replicas", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id", "uses_object_store", b"uses_object_store"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error", "has_retention", b"has_retention", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "min_insync_replicas", b"min_insync_replicas", "name", b"name", "original_partitions", b"original_partitions", "partitions", b"partitions", "topic_id", b"topic_id", "uses_object_store", b"uses_object_store"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

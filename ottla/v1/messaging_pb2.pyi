@@ -378,7 +378,8 @@ class ReadRequest(_message.Message):
     """
     skip_deleted: _builtins.bool
     """If unread records were deleted, continue at the first record that is left, instead of ending with OUT_OF_RANGE. See
-    skipped_partitions. A truncated log and a topic that was created again still end the call.
+    skipped_partitions. Removed tombstones are passed, too, and are not reported there. A truncated log and a topic
+    that was created again still end the call.
     """
     key_partition_only: _builtins.bool
     """With a key, and without partitions: read only the partition that Publish chooses for it. Records that another
@@ -453,12 +454,16 @@ class ReadResponse(_message.Message):
     CURSOR_FIELD_NUMBER: _builtins.int
     CAUGHT_UP_FIELD_NUMBER: _builtins.int
     SKIPPED_PARTITIONS_FIELD_NUMBER: _builtins.int
+    HELD_BACK_FIELD_NUMBER: _builtins.int
+    ORIGINAL_PARTITIONS_FIELD_NUMBER: _builtins.int
     cursor: _builtins.str
     """The position after this response: opaque text of at most 4,096 characters, which is safe in a URL."""
     caught_up: _builtins.bool
     """Set once in each call. Together with this response, you have all records that were committed when the call began.
     A transaction that was open then delays it.
     """
+    original_partitions: _builtins.int
+    """Together with caught_up: the topic's number of partitions before it gained any."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionRecord]:
         """In order within each partition, including tombstones and expired records. Empty in keepalives, and in the first
@@ -470,6 +475,10 @@ class ReadResponse(_message.Message):
     def skipped_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """With skip_deleted: the partitions in which this response's cursor is the first one past deleted records."""
 
+    @_builtins.property
+    def held_back(self) -> Global___HeldBack:
+        """Present while the reader waits for an open transaction."""
+
     def __init__(
         self,
         *,
@@ -477,14 +486,62 @@ class ReadResponse(_message.Message):
         cursor: _builtins.str = ...,
         caught_up: _builtins.bool = ...,
         skipped_partitions: _abc.Iterable[_builtins.int] | None = ...,
+        held_back: Global___HeldBack | None = ...,
+        original_partitions: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_original_partitions", b"_original_partitions", "held_back", b"held_back", "original_partitions", b"original_partitions"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_original_partitions", b"_original_partitions", "caught_up", b"caught_up", "cursor", b"cursor", "held_back", b"held_back", "original_partitions", b"original_partitions", "records", b"records", "skipped_partitions", b"skipped_partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__original_partitions: _TypeAlias = _typing.Literal["original_partitions"]  # noqa: Y015
+    _WhichOneofArgType__original_partitions: _TypeAlias = _typing.Literal["_original_partitions", b"_original_partitions"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__original_partitions) -> _WhichOneofReturnType__original_partitions | None: ...
+
+Global___ReadResponse: _TypeAlias = ReadResponse  # noqa: Y015
+
+@_typing.final
+class HeldBack(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class OffsetsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    OFFSETS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def offsets(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """The first offset of the open transaction, by partition. At most the ten partitions that have waited longest. At a
+        node without a replica of the partition, an entry can be five seconds late.
+        """
+
+    def __init__(
+        self,
+        *,
+        offsets: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["caught_up", b"caught_up", "cursor", b"cursor", "records", b"records", "skipped_partitions", b"skipped_partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offsets", b"offsets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___ReadResponse: _TypeAlias = ReadResponse  # noqa: Y015
+Global___HeldBack: _TypeAlias = HeldBack  # noqa: Y015
 
 @_typing.final
 class PartitionRecord(_message.Message):

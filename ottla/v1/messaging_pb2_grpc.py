@@ -123,8 +123,9 @@ class MessagingServiceServicer(object):
     def Read(self, request, context):
         """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
         an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
-        reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated or
-        the key has moved to another partition, and INCONSISTENT_TOPIC_ID if the topic was created again.
+        reason is OFFSET_OUT_OF_RANGE if unread records were deleted or compaction may have removed unread tombstones,
+        POSITION_OUT_OF_RANGE if the log was truncated or the key has moved to another partition, and
+        INCONSISTENT_TOPIC_ID if the topic was created again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -59,8 +59,9 @@ class MessagingServiceStub:
     Read: _grpc.UnaryStreamMultiCallable[_messaging_pb2.ReadRequest, _messaging_pb2.ReadResponse]
     """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
     an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
-    reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated or
-    the key has moved to another partition, and INCONSISTENT_TOPIC_ID if the topic was created again.
+    reason is OFFSET_OUT_OF_RANGE if unread records were deleted or compaction may have removed unread tombstones,
+    POSITION_OUT_OF_RANGE if the log was truncated or the key has moved to another partition, and
+    INCONSISTENT_TOPIC_ID if the topic was created again.
     """
     Consume: _grpc.StreamStreamMultiCallable[_messaging_pb2.ConsumeRequest, _messaging_pb2.ConsumeResponse]
     """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
@@ -102,8 +103,9 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     Read: _aio.UnaryStreamMultiCallable[_messaging_pb2.ReadRequest, _messaging_pb2.ReadResponse]  # type: ignore[assignment]
     """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
     an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
-    reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated or
-    the key has moved to another partition, and INCONSISTENT_TOPIC_ID if the topic was created again.
+    reason is OFFSET_OUT_OF_RANGE if unread records were deleted or compaction may have removed unread tombstones,
+    POSITION_OUT_OF_RANGE if the log was truncated or the key has moved to another partition, and
+    INCONSISTENT_TOPIC_ID if the topic was created again.
     """
     Consume: _aio.StreamStreamMultiCallable[_messaging_pb2.ConsumeRequest, _messaging_pb2.ConsumeResponse]  # type: ignore[assignment]
     """Consumes records as a member of a group for as long as the stream is open. When it ends, unacknowledged records are
@@ -172,8 +174,9 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_abc.Iterator[_messaging_pb2.ReadResponse], _abc.AsyncIterator[_messaging_pb2.ReadResponse]]:
         """Reads a topic's committed records, without a group or acknowledgements. The node stores nothing: to continue after
         an error, send the same request with the last cursor to any node. OUT_OF_RANGE means that this is impossible. Its
-        reason is OFFSET_OUT_OF_RANGE if unread records were deleted, POSITION_OUT_OF_RANGE if the log was truncated or
-        the key has moved to another partition, and INCONSISTENT_TOPIC_ID if the topic was created again.
+        reason is OFFSET_OUT_OF_RANGE if unread records were deleted or compaction may have removed unread tombstones,
+        POSITION_OUT_OF_RANGE if the log was truncated or the key has moved to another partition, and
+        INCONSISTENT_TOPIC_ID if the topic was created again.
         """
 
     @_abc_1.abstractmethod

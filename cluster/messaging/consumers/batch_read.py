@@ -27,6 +27,8 @@ class BatchRead:
         self._query = query
         self._changed = asyncio.Event()
         self._due: Due = {}
+        self.high_watermark = -1
+        """As last seen while the read found no records. If it is above the offset, an open transaction holds them."""
 
     async def fetch_batches(self, timeout_s: float = MAX_WAIT_S) -> Fetched:
         """Return the batches, the offset after them, and the last stable offset. Raises the leader's errors.
@@ -43,12 +45,15 @@ class BatchRead:
                 break
             if len(fetched.batches) or not query.wait_ms:
                 return fetched
+            self.high_watermark = fetched.high_watermark if fetched.last_stable_offset == query.offset else -1
             await self._wait_for_records(replica)
         reply = await self._node.leaders.call(query, timeout_s)
+        self.high_watermark = reply.high_watermark if reply.end == query.offset else -1
         return Fetched(
             query.topic,
             query.partition,
             None,
+            high_watermark=reply.high_watermark,
             batches=memoryview(reply.batches),
             next_offset=reply.next_offset,
             last_stable_offset=reply.end,

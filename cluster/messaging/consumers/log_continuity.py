@@ -22,6 +22,8 @@ class Continuation(msgspec.Struct, frozen=True):
 
     topic_id: UUID
     last_epoch: int = UNDEFINED_EPOCH
+    age_ms: int = 0
+    """How long ago the reader was last at the end; 0 if it accepts the loss of tombstones, or below level 8."""
 
 
 class DiscontinuityError(OttlaError):
@@ -29,7 +31,7 @@ class DiscontinuityError(OttlaError):
 
 
 class RecordsDeletedError(DiscontinuityError):
-    """The log begins after the reader's offset."""
+    """The log begins after the reader's offset, or may have lost tombstones after it."""
 
     code = ErrorCode.OFFSET_OUT_OF_RANGE
 
@@ -79,5 +81,12 @@ def find_discontinuity(partition: Partition, offset: int, continuation: Continua
         return PositionTruncatedError(
             f"{partition.name} was truncated below offset {offset}, for example by an unclean election, and has other "
             f"records there now: {START_AGAIN}"
+        )
+    limit_ms = partition.log.config.delete_retention_ms
+    if continuation.age_ms > limit_ms and offset < partition.log.purged_offset:
+        return RecordsDeletedError(
+            f"compaction may have removed tombstones of {partition.name} after offset {offset} before they were read, "
+            f"because the reader has not reached the end within the topic's delete.retention.ms={limit_ms}: "
+            f"{START_AGAIN}, or set skip_deleted. If that takes longer, too, raise delete.retention.ms"
         )
     return None

@@ -83,6 +83,8 @@ class LeaderAnswer(msgspec.Struct, frozen=True):
     """For a `ReadStart`, the leader epoch of the record before `start`."""
     checks_continuity: bool = True
     """Always true. A node of release 0.4.0 refuses the answer to a `Read` without it."""
+    high_watermark: int = -1
+    """For `ReadBatches`."""
 
 
 LeaderQuery = ReadBatches | GetOffsetRange | DeleteRecordsBefore
@@ -176,7 +178,12 @@ class PartitionLeaderClient:
             # The log may have changed while the fetch waited.
             await self.require_continuity(query.topic, query.partition, query.offset, query.continuation)
         _check(fetched.error)
-        return LeaderAnswer(bytes(fetched.batches), fetched.next_offset, end=fetched.last_stable_offset)
+        return LeaderAnswer(
+            bytes(fetched.batches),
+            fetched.next_offset,
+            end=fetched.last_stable_offset,
+            high_watermark=fetched.high_watermark,
+        )
 
     async def require_continuity(self, topic: str, index: int, offset: int, continuation: Continuation) -> Partition:
         """Return the partition if a reader can continue. Raises DiscontinuityError only as the confirmed leader."""

@@ -2,7 +2,7 @@
 
 The text is base64url of a version, the kind of selection, the topic id, 15 bytes for each partition, and a CRC-32.
 Version 2 says before the positions what the read has left out: whether it began with `tail`, the number of its keys,
-and a hash of each. A cursor that has nothing of this to say is written in version 1.
+and a hash of each. Version 3 has a time before that. A cursor is written in the lowest version that can hold it.
 
 The checksum finds a cursor that was cut short, for example by a database column. It is no signature: a client can make
 up any cursor, so leaders check its positions, and rights never depend on it.
@@ -26,7 +26,7 @@ KEYS_MAX = 10
 SHOWN_KEY_BYTES_MAX = 100
 
 _HEAD, _POSITION, _CRC = struct.Struct(">B?16s"), struct.Struct(">3sqi"), struct.Struct(">I")
-_COVERAGE = struct.Struct(">?B")
+_COVERAGE, _TIME = struct.Struct(">?B"), struct.Struct(">q")
 
 
 class Position(NamedTuple):
@@ -95,12 +95,16 @@ class Cursor:
     """Whether partitions that are added later belong to it."""
     positions: dict[int, Position]
     coverage: Coverage = FULL_COVERAGE
+    synced_ms: int | None = None
+    """When the read began without a cursor, or was last at the end of all partitions. None below metadata level 8."""
 
     def to_text(self) -> str:
         """Return the cursor in characters that are safe in URLs and HTTP headers."""
-        version = 1 if self.coverage == FULL_COVERAGE else 2
+        version = 3 if self.synced_ms is not None else 1 if self.coverage == FULL_COVERAGE else 2
         data = _HEAD.pack(version, self.is_whole_topic, self.topic_id.bytes)
-        if version == 2:
+        if version >= 3:
+            data += _TIME.pack(self.synced_ms)
+        if version >= 2:
             hashes, began_with_tail = self.coverage
             data += _COVERAGE.pack(began_with_tail, len(hashes)) + b"".join(map(_CRC.pack, sorted(hashes)))
         data += b"".join(
@@ -130,8 +134,12 @@ def _parse(text: str) -> Cursor:
     version, is_whole_topic, topic_id = _HEAD.unpack_from(data)
     if not 1 <= version <= len(CURSOR.levels):
         raise InvalidRequestError(f"the cursor has version {version}, which this node does not know: upgrade the node")
-    coverage, data = FULL_COVERAGE, data[_HEAD.size :]
-    if version == 2:
+    coverage, synced_ms, data = FULL_COVERAGE, None, data[_HEAD.size :]
+    if version >= 3:
+        (synced_ms,), data = _TIME.unpack_from(data), data[_TIME.size :]
+        if synced_ms < 0:
+            raise ValueError("invalid time")
+    if version >= 2:
         began_with_tail, count = _COVERAGE.unpack_from(data)
         if count > KEYS_MAX:
             raise ValueError("too many keys")
@@ -143,4 +151,4 @@ def _parse(text: str) -> Cursor:
     }
     if not positions or any(offset < 0 or last_epoch < -1 for offset, last_epoch in positions.values()):
         raise ValueError("invalid positions")
-    return Cursor(UUID(bytes=topic_id), is_whole_topic, positions, coverage)
+    return Cursor(UUID(bytes=topic_id), is_whole_topic, positions, coverage, synced_ms)

@@ -53,6 +53,12 @@ class ReadOptions(NamedTuple):
         # The client may continue at a node that reads only version 1.
         return FULL_COVERAGE
 
+    def cursor_age_ms(self, now_ms: int | None) -> int:
+        """Return the age that leaders check at the start. A cursor without a time may be of any age."""
+        if now_ms is None or self.cursor is None or self.skips_deleted:
+            return 0
+        return max(now_ms - (self.cursor.synced_ms or 0), 0)
+
     def selection(self, topic: TopicImage) -> frozenset[int]:
         """Return the selected partitions, or none for the whole topic.
 

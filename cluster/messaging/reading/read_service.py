@@ -21,6 +21,7 @@ from ottla.cluster.messaging.reading.start_positions import PartitionStart, Star
 from ottla.cluster.messaging.reading.topic_reader import TopicReader
 from ottla.cluster.peers.rpc import ATTEMPT_S
 from ottla.common.concurrency import run_to_their_ends
+from ottla.common.formats import LEVEL_8
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage
@@ -91,7 +92,9 @@ class ReadService:
             raise UnknownTopicError(f"there is no topic {name!r}: `ottla topics create {name}` creates it")
         coverage = options.coverage(image.metadata_level)
         selection, leaders = options.selection(topic), self._node.leaders
-        once = StartFinder(leaders.call_once, options, topic.topic_id, image.offset)
+        # The client may continue at a node that cannot read a cursor with a time.
+        began_ms = self._node.clock.wall_ms() if image.metadata_level >= LEVEL_8 else None
+        once = StartFinder(leaders.call_once, options, topic.topic_id, image.offset, options.cursor_age_ms(began_ms))
         retrying = once._replace(ask_leader=partial(leaders.call, timeout_s=START_TIMEOUT_S))
         partitions = sorted(selection or topic.partitions)
         starts: dict[int, PartitionStart] = {}
@@ -103,7 +106,14 @@ class ReadService:
                 starts[failed] = await retrying.find_start(failed)
         starts = {index: starts[index] for index in partitions}
         return TopicReader(
-            self._node, self.waits, options, topic, starts, coverage=coverage, reads_whole_topic=not selection
+            self._node,
+            self.waits,
+            options,
+            topic,
+            starts,
+            coverage=coverage,
+            reads_whole_topic=not selection,
+            began_ms=began_ms,
         )
 
     @asynccontextmanager

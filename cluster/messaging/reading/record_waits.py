@@ -22,6 +22,7 @@ _ABORTED = Refusal(ErrorCode.BROKER_NOT_AVAILABLE, "this node has stopped readin
 
 class _Wait(NamedTuple):
     task: asyncio.Task[None]
+    read: BatchRead
     callbacks: Callbacks[int, OpenBatches | None, Refusal | None]
 
 
@@ -36,13 +37,16 @@ class RecordWaits:
     def __len__(self) -> int:
         return len(self._waits)
 
-    def add_waiter(self, query: ReadBatches, on_readable: OnReadable) -> None:
-        """Call `on_readable` once, when the query has an outcome. Raises NotServingError."""
+    def add_waiter(self, query: ReadBatches, on_readable: OnReadable) -> BatchRead:
+        """Call `on_readable` once, when the query has an outcome. Returns the shared read. Raises NotServingError."""
         if query not in self._waits:
             callbacks: Callbacks[int, OpenBatches | None, Refusal | None] = Callbacks()
-            task = self._registry.supervise(self._wait(query, callbacks), f"the readers of {query.topic}")
-            self._waits[query] = _Wait(task, callbacks)
-        self._waits[query].callbacks.add(on_readable)
+            read = BatchRead(self._node, query)
+            task = self._registry.supervise(self._wait(query, read, callbacks), f"the readers of {query.topic}")
+            self._waits[query] = _Wait(task, read, callbacks)
+        wait = self._waits[query]
+        wait.callbacks.add(on_readable)
+        return wait.read
 
     def remove_waiter(self, query: ReadBatches, on_readable: OnReadable) -> None:
         """Forget a callback that has not been called."""
@@ -51,12 +55,14 @@ class RecordWaits:
         if not callbacks:
             self._waits.pop(query).task.cancel()
 
-    async def _wait(self, query: ReadBatches, callbacks: Callbacks[int, OpenBatches | None, Refusal | None]) -> None:
+    async def _wait(
+        self, query: ReadBatches, read: BatchRead, callbacks: Callbacks[int, OpenBatches | None, Refusal | None]
+    ) -> None:
         refusal: Refusal | None = _ABORTED
         shared = None
         try:
             while not confirmed_loss(self._node.metadata_view.image, query.topic, query.partition, query.offset):
-                fetched = await BatchRead(self._node, query).fetch_batches()
+                fetched = await read.fetch_batches()
                 if len(fetched.batches):
                     shared = await shared_batches(fetched, query.offset)
                     break

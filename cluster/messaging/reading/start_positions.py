@@ -29,6 +29,8 @@ class StartFinder(NamedTuple):
     options: ReadOptions
     topic_id: UUID
     metadata_offset: int
+    age_ms: int = 0
+    """Of the cursor, as in `Continuation`."""
 
     async def find_start(self, partition: int) -> PartitionStart:
         """Return where the options make a partition start."""
@@ -62,7 +64,7 @@ class StartFinder(NamedTuple):
         return start._replace(has_skipped=True)
 
     async def _ask(self, partition: int, offset: int | OffsetQuery, last_epoch: int = -1) -> PartitionStart:
-        continuation = Continuation(self.topic_id, last_epoch)
+        continuation = Continuation(self.topic_id, last_epoch, self.age_ms)
         start = ReadStart(offset, self.options.timestamp_ms, continuation, self.metadata_offset)
         answer = await self.ask_leader(GetOffsetRange(self.options.topic, partition, read_start=start))
         return PartitionStart(Position(answer.start, answer.last_epoch), answer.end)

@@ -10,12 +10,18 @@ Each partition is in one of these states:
 Reading batches does not move the cursor, so they can be dropped at any time. The cursor must never pass a record that
 the caller has not seen: each read names the topic id and the last leader epoch, and the replica checks both. The only
 exception is a deleted record that the client wants to skip, and `skipped_partitions` then reports it.
+
+A tombstone that compaction has removed is such a record, too, but only its time can tell: see `sync_times`. So each
+read also says how long ago the reader was at the end. Waits are shared and say nothing, so a partition waits only if
+it has just been at its end, or if its read has failed.
 """
 
 import asyncio
 import copy
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
+from itertools import islice
+from typing import NamedTuple
 
 from ottla.cluster.messaging.consumers.batch_read import WAIT_MS, BatchRead
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
@@ -28,10 +34,20 @@ from ottla.cluster.messaging.reading.open_batches import SHARED_BYTES_MAX, OpenB
 from ottla.cluster.messaging.reading.read_options import ReadOptions, check_partition_count
 from ottla.cluster.messaging.reading.record_waits import RecordWaits
 from ottla.cluster.messaging.reading.start_positions import PartitionStart, StartFinder
+from ottla.cluster.messaging.reading.sync_times import SyncTimes
 from ottla.cluster.peers.rpc import ATTEMPT_S
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.kraft.metadata.image import TopicImage
+
+AT_END_MS = 500
+"""A partition whose end was seen longer ago, because the client is slow, is read again before it waits."""
+OPEN_TRANSACTIONS_MAX = 10
+
+
+class _Waiting(NamedTuple):
+    query: ReadBatches
+    read: BatchRead
 
 
 class TopicReader:
@@ -47,8 +63,11 @@ class TopicReader:
         *,
         coverage: Coverage,
         reads_whole_topic: bool,
+        began_ms: int | None,
     ) -> None:
-        """`starts` has the partitions to read. The reader has caught up at their end offsets."""
+        """`starts` has the partitions to read. The reader has caught up at their end offsets, which were found after
+        `began_ms`. Without that time, cursors have none, and nothing is checked against it.
+        """
         self._node = dependencies
         self._waits = waits
         self._options = options
@@ -58,7 +77,18 @@ class TopicReader:
         # The client's cursor keeps the positions of the partitions that this call does not read.
         earlier = options.cursor or Cursor(topic.topic_id, reads_whole_topic, {})
         positions = earlier.positions | {index: start.position for index, start in starts.items()}
-        self.cursor = Cursor(topic.topic_id, earlier.is_whole_topic, positions, coverage)
+        self._cursor = Cursor(topic.topic_id, earlier.is_whole_topic, positions, coverage)
+        self._has_time = began_ms is not None
+        start_ms = (began_ms if options.cursor is None else earlier.synced_ms) or 0
+        self._times = SyncTimes(
+            starts, start_ms, is_new=options.cursor is None, has_others=len(positions) > len(starts)
+        )
+        for index, (position, end, _) in starts.items():
+            if position.offset < end:
+                self._times.note_end(index, end, began_ms or 0)
+            else:
+                self._times.note_at_end(index, began_ms or 0)
+                self._times.note_position(index, position.offset)
         self.has_moved = False
         """Whether the cursor has changed. The caller resets this when it sends the cursor."""
         self.skipped_partitions = [index for index, start in starts.items() if start.has_skipped]
@@ -66,7 +96,11 @@ class TopicReader:
         self._end_offsets = {index: end for index, (position, end, _) in starts.items() if position.offset < end}
         """Of the partitions that have not caught up."""
         self._ready = dict.fromkeys(self._end_offsets if options.stops_at_end else starts)
-        self._waiting: dict[int, ReadBatches] = {}
+        self._waiting: dict[int, _Waiting] = {}
+        """The longest wait comes first."""
+        self._held_offsets: dict[int, int] = {}
+        """Where the reader's own latest read of a partition has seen an open transaction, or -1. A wait at another node
+        reports that only after seconds."""
         self._failed: set[int] = set()
         """The partitions whose latest read has failed."""
         self._refusal: Refusal | None = None
@@ -86,6 +120,35 @@ class TopicReader:
         """Whether the cursor has reached the end offsets."""
         return not self._end_offsets
 
+    @property
+    def original_partitions(self) -> int:
+        """The number of partitions before the topic gained any."""
+        return self._topic.original_partitions or len(self._topic.partitions)
+
+    def cursor_text(self) -> str:
+        """Return the cursor for a response."""
+        if self._has_time:
+            self._note_waiting(self._waiting)
+            self._cursor.synced_ms = self._times.oldest_ms()
+        return self._cursor.to_text()
+
+    def open_transactions(self) -> dict[int, int]:
+        """Return the offsets of the open transactions at which the reader has waited longest, by partition."""
+        held = (
+            (index, query.offset)
+            for index, (query, read) in self._waiting.items()
+            if query.offset < read.high_watermark or query.offset == self._held_offsets.get(index)
+        )
+        return dict(islice(held, OPEN_TRANSACTIONS_MAX))
+
+    def _note_waiting(self, partitions: Iterable[int]) -> None:
+        """Count waiting partitions as being at their ends, unless the node may be cut off from new records."""
+        if self._node.lease.holds:
+            now_ms = self._node.clock.wall_ms()
+            for index in partitions:
+                if index not in self._failed:
+                    self._times.note_at_end(index, now_ms)
+
     def check_topic(self) -> None:
         """Add the topic's new partitions. Raises OttlaError if the reader cannot continue at this node."""
         if self._node.lease.has_lost_cluster:
@@ -99,17 +162,18 @@ class TopicReader:
             raise self._refusal.to_error()
 
     def _apply_topic(self, topic: TopicImage) -> None:
-        if topic.topic_id != self.cursor.topic_id:
+        if topic.topic_id != self._cursor.topic_id:
             raise TopicRecreatedError(topic.name)
         for index in self._end_offsets:
             if topic.partitions[index].unclean_epoch != self._topic.partitions[index].unclean_epoch:
                 # The log may never reach the old end offset again.
                 raise NotServingError(f"{topic.name}-{index} had an unclean election: call again with the last cursor")
         if self._options.key_partition_only:
-            self._options.key_partition(topic, self.cursor)
+            self._options.key_partition(topic, self._cursor)
         if self._follows_new_partitions:
             check_partition_count(topic.name, topic.partitions)
             for index in range(len(self._topic.partitions), len(topic.partitions)):
+                self._times.note_at_end(index, self._node.clock.wall_ms())
                 self._move_cursor(index, Position(0))
                 self._ready[index] = None
         self._topic = topic
@@ -125,12 +189,13 @@ class TopicReader:
                 self._failed.discard(partition)
                 self.batches = copy.copy(shared)
                 return
-        query = self._query(partition, max_bytes, 0)
+        query = self._query(partition, max_bytes, 0, self._age_ms(partition))
         if loss := confirmed_loss(self._node.metadata_view.image, query.topic, partition, query.offset):
             raise LostRecordsError(
                 f"the offsets {loss.start_offset} to {loss.end_offset - 1} of {query.topic}-{partition} are lost in "
                 "the object store: see `ottla backup status`"
             )
+        asked_ms = self._node.clock.wall_ms()
         try:
             fetched = await BatchRead(self._node, query).fetch_batches(ATTEMPT_S)
         except OttlaError as error:
@@ -145,7 +210,11 @@ class TopicReader:
             self._wait_for_records(partition)
             return
         self._failed.discard(partition)
+        self._times.note_end(partition, fetched.last_stable_offset, asked_ms)
+        is_held = fetched.last_stable_offset < fetched.high_watermark
+        self._held_offsets[partition] = fetched.last_stable_offset if is_held else -1
         if not len(fetched.batches):
+            self._times.note_position(partition, query.offset)
             self._wait_for_records(partition)
             return
         end_offset = (
@@ -158,8 +227,8 @@ class TopicReader:
 
     async def _skip_deleted(self, partition: int) -> None:
         ask_leader = partial(self._node.leaders.call, timeout_s=ATTEMPT_S)
-        finder = StartFinder(ask_leader, self._options, self.cursor.topic_id, self._node.metadata_view.image.offset)
-        start = await finder.check_or_skip(partition, self.cursor.positions[partition])
+        finder = StartFinder(ask_leader, self._options, self._cursor.topic_id, self._node.metadata_view.image.offset)
+        start = await finder.check_or_skip(partition, self._cursor.positions[partition])
         if start.has_skipped:
             self.skipped_partitions.append(partition)
         self._move_cursor(partition, start.position)
@@ -167,8 +236,9 @@ class TopicReader:
             self._ready[partition] = None
 
     def _move_cursor(self, partition: int, position: Position) -> None:
-        self.has_moved |= self.cursor.positions.get(partition) != position
-        self.cursor.positions[partition] = position
+        self.has_moved |= self._cursor.positions.get(partition) != position
+        self._cursor.positions[partition] = position
+        self._times.note_position(partition, position.offset)
         if partition in self._end_offsets and position.offset >= self._end_offsets[partition]:
             del self._end_offsets[partition]
 
@@ -189,7 +259,7 @@ class TopicReader:
         self.batches = None
         if self._is_done(partition):
             return
-        if batches.is_last:
+        if batches.is_last and self._age_ms(partition) <= AT_END_MS:
             self._wait_for_records(partition)
         else:
             self._ready[partition] = None
@@ -202,23 +272,29 @@ class TopicReader:
 
     def close(self) -> None:
         """Stop waiting for records."""
-        for query in self._waiting.values():
+        for query, _ in self._waiting.values():
             self._waits.remove_waiter(query, self._on_readable)
         self._waiting.clear()
         self.batches = None
 
-    def _query(self, partition: int, max_bytes: int, wait_ms: int) -> ReadBatches:
-        offset, last_epoch = self.cursor.positions[partition]
-        continuation = Continuation(self.cursor.topic_id, last_epoch)
+    def _age_ms(self, partition: int) -> int:
+        is_checked = self._has_time and not self._options.skips_deleted
+        return self._times.age_ms(partition, self._node.clock.wall_ms()) if is_checked else 0
+
+    def _query(self, partition: int, max_bytes: int, wait_ms: int, age_ms: int) -> ReadBatches:
+        offset, last_epoch = self._cursor.positions[partition]
+        continuation = Continuation(self._cursor.topic_id, last_epoch, age_ms)
         return ReadBatches(self._topic.name, partition, offset, max_bytes, wait_ms, continuation)
 
     def _wait_for_records(self, partition: int) -> None:
-        query = self._query(partition, SHARED_BYTES_MAX, WAIT_MS)
-        self._waits.add_waiter(query, self._on_readable)
-        self._waiting[partition] = query
+        age_ms = self._age_ms(partition) if partition in self._failed else 0
+        query = self._query(partition, SHARED_BYTES_MAX, WAIT_MS, age_ms)
+        self._waiting[partition] = _Waiting(query, self._waits.add_waiter(query, self._on_readable))
 
     def _on_readable(self, partition: int, shared: OpenBatches | None, refusal: Refusal | None) -> None:
         del self._waiting[partition]
+        if refusal is None:
+            self._note_waiting([partition])
         self._ready[partition] = None
         self._shared = self._shared or shared
         # If records were deleted, the next read gets the same error, and skips them.

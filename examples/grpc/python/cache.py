@@ -1,4 +1,4 @@
-"""Keeps the latest value of each key, and prints all after a change. Arguments: ADDRESSES TOPIC DELETE_RETENTION_MS."""
+"""Keeps the latest value of each key, and prints all after a change. Arguments: ADDRESSES TOPIC."""
 
 import os
 import random
@@ -27,16 +27,12 @@ class Cache:
             self.values: dict[bytes, bytes] = {}
             self.cursor = ""
             self.is_ready = False
-            # The cache has no key that was deleted before this time. The wall clock also runs while the machine sleeps.
-            self.synced_s = time.time()
 
 
-def follow(client: MessagingServiceStub, topic: str, cache: Cache, delete_retention_s: float) -> None:
-    """Apply the responses of one call. Returns if the cache may have missed a tombstone."""
-    began_s = time.time()
+def follow(client: MessagingServiceStub, topic: str, cache: Cache) -> None:
+    """Apply the responses of one call, until it fails."""
     request = pb.ReadRequest(topic=topic, cursor=cache.cursor, keepalive_ms=1000)
-    # Only caught_up proves that the cache is not behind, and it comes once in each call.
-    stream = client.Read(request, timeout=delete_retention_s / 2)
+    stream = client.Read(request)
     while True:
         # The node responds every second, so three seconds of silence mean that it hangs.
         watchdog = threading.Timer(3, stream.cancel)
@@ -45,9 +41,6 @@ def follow(client: MessagingServiceStub, topic: str, cache: Cache, delete_retent
             response = next(stream)
         finally:
             watchdog.cancel()
-        if time.time() - cache.synced_s > delete_retention_s:
-            stream.cancel()
-            return
         with cache.changed:
             for item in response.records:
                 if item.record.HasField("value"):
@@ -57,23 +50,20 @@ def follow(client: MessagingServiceStub, topic: str, cache: Cache, delete_retent
             cache.cursor = response.cursor
             if response.caught_up:
                 cache.is_ready = True
-                cache.synced_s = began_s
             if cache.is_ready and (response.records or response.caught_up):
                 cache.changed.notify_all()
         cache.backoff_s = 0.0
 
 
-def keep_up_to_date(cache: Cache, addresses: str, topic: str, delete_retention_s: float) -> None:
+def keep_up_to_date(cache: Cache, addresses: str, topic: str) -> None:
     """Follow the topic at one node after another. After a permanent error, end the program from any thread."""
     nodes = Nodes(addresses)
     while True:
         try:
-            follow(nodes.current, topic, cache, delete_retention_s)
-            print("rebuilding: more than delete.retention.ms behind", file=sys.stderr)
-            cache.clear()
+            follow(nodes.current, topic, cache)
         except grpc.RpcError as error:
             if error.code() == grpc.StatusCode.OUT_OF_RANGE:
-                print("rebuilding: the cursor is out of range", file=sys.stderr)
+                print(f"rebuilding: {error.details()}", file=sys.stderr)
                 cache.clear()
             elif error.code().name in {*PERMANENT, "RESOURCE_EXHAUSTED", "DATA_LOSS"}:
                 print(f"{error.code().name}: {error.details()}", file=sys.stderr)
@@ -84,10 +74,10 @@ def keep_up_to_date(cache: Cache, addresses: str, topic: str, delete_retention_s
             cache.backoff_s = min(2 * cache.backoff_s + 0.5, 5)
 
 
-def start_cache(addresses: str, topic: str, delete_retention_ms: str) -> Cache:
+def start_cache(addresses: str, topic: str) -> Cache:
     """Return a cache that a thread keeps up to date."""
-    cache, delete_retention_s = Cache(), int(delete_retention_ms) / 1000
-    threading.Thread(target=keep_up_to_date, args=(cache, addresses, topic, delete_retention_s), daemon=True).start()
+    cache = Cache()
+    threading.Thread(target=keep_up_to_date, args=(cache, addresses, topic), daemon=True).start()
     return cache
 
 

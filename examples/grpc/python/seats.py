@@ -1,4 +1,4 @@
-"""Books a seat for each input line "SEAT CUSTOMER". Arguments: ADDRESSES TOPIC DELETE_RETENTION_MS."""
+"""Books a seat for each input line "SEAT CUSTOMER". Arguments: ADDRESSES TOPIC."""
 
 import random
 import sys

@@ -10,6 +10,7 @@ from ottla.chaos.clients.reading import OutOfRangeError, ReadClient
 from ottla.chaos.storage.written_topics import Entry, WrittenTopic
 from ottla.client.errors import ClientError
 from ottla.cluster.messaging.reading.cursor import parse_cursor
+from ottla.common.clock import wall_ms
 from ottla.errors import ErrorCode
 from ottla.v1 import messaging_pb2 as pb
 
@@ -47,7 +48,7 @@ class ReplayClient(ReadClient):
     async def replay_once(self) -> str:
         """Read from a random cursor, offset or tail to the end. Returns "", or what is wrong with its positions."""
         topic, acknowledged = self._topic, len(self._topic.records)
-        request, start = self._random_request()
+        (request, start), began_ms = self._random_request(), wall_ms()
         self._replays.append(replay := _Replay(start, request.key if request.key_partition_only else None))
         # Faults cause the other errors.
         with suppress(ClientError):
@@ -56,10 +57,16 @@ class ReplayClient(ReadClient):
                     return problem
                 replay.end_min = acknowledged
             except OutOfRangeError as error:
-                is_deleted = error.reason == ErrorCode.OFFSET_OUT_OF_RANGE.name and replay.next_offset < topic.start_max
-                if request.skip_deleted or not is_deleted:
+                is_deleted = replay.next_offset < topic.start_max or self._is_too_late(request, began_ms)
+                if request.skip_deleted or error.reason != ErrorCode.OFFSET_OUT_OF_RANGE.name or not is_deleted:
                     return f"Read refused offset {replay.next_offset} of {topic.name}, which it must serve: {error}"
         return ""
+
+    def _is_too_late(self, request: pb.ReadRequest, began_ms: int) -> bool:
+        """Return whether compaction has had the time to remove a tombstone that the reader lacks."""
+        limit_ms = self._topic.config.get("delete.retention.ms")
+        synced_ms = (parse_cursor(request.cursor).synced_ms or 0) if request.cursor else began_ms
+        return limit_ms is not None and wall_ms() - synced_ms > int(limit_ms)
 
     def _random_request(self) -> tuple[pb.ReadRequest, int]:
         """Return a request, and the lowest offset at which it may start."""

@@ -9,17 +9,19 @@ from pathlib import Path
 from signal import SIGCONT, SIGSTOP
 from subprocess import PIPE
 
+import grpc
 import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.sync import Admin, Producer
+from ottla.v1.messaging_pb2 import ReadRequest
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.compat.messaging.programs import Programs, Worker, blocks, build, received, working
 from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go")]
 
-DAY_MS = 86_400_000
 Caches = dict[Path, Worker]
 """The processes by their output."""
 
@@ -30,7 +32,7 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> list[Programs]:
     caches = []
     for language in ("python", "go"):
         built = build(language, tmp_path_factory.mktemp(language))
-        *command, _addresses, _topic, _retention = shlex.split(blocks(built.folder / "README.md", "bash")[0])
+        *command, _addresses, _topic = shlex.split(blocks(built.folder / "README.md", "bash")[0])
         caches.append(built._replace(consume=[*built.consume[: -len(command)], *command]))
     return caches
 
@@ -42,8 +44,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 
 @contextmanager
-def caching(programs: Sequence[Programs], cluster: LocalCluster, topic: str, retention_ms: int) -> Iterator[Caches]:
-    arguments = [",".join(node.grpc for node in cluster.nodes), topic, str(retention_ms)]
+def caching(programs: Sequence[Programs], cluster: LocalCluster, topic: str) -> Iterator[Caches]:
+    arguments = [",".join(node.grpc for node in cluster.nodes), topic]
     with ExitStack() as stack:
         yield {
             program.folder / topic: stack.enter_context(working(program, arguments, program.folder / topic, 1))[0]
@@ -69,6 +71,13 @@ def until_exact(caches: Caches, values: dict[str, str]) -> None:
     until_all(caches, lambda output: [set(line) for line in received(output)[-1:]] == [expected])
 
 
+def keys_at(address: str, topic: str) -> set[bytes]:
+    request = ReadRequest(topic=topic, stop_when_caught_up=True, skip_deleted=True)
+    with grpc.insecure_channel(address) as channel:
+        responses = MessagingServiceStub(channel).Read(request, timeout=LIMIT_S)
+        return {item.record.key for response in responses for item in response.records}
+
+
 @contextmanager
 def frozen(caches: Caches) -> Iterator[None]:
     for worker in caches.values():
@@ -86,7 +95,7 @@ def test_caches_are_exact_through_a_kill_a_pause_and_a_rolling_restart(
     faults = [(cluster.kill, cluster.start, 1), (cluster.pause, cluster.resume, 2)]
     faults += [(cluster.stop, cluster.start, node_id) for node_id in (3, 1, 2)]
     values: dict[str, str] = {}
-    with caching(programs, cluster, "prices", DAY_MS) as caches, Producer(cluster.bootstrap) as producer:
+    with caching(programs, cluster, "prices") as caches, Producer(cluster.bootstrap) as producer:
         until_exact(caches, values)
         for step, (fault, repair, node_id) in enumerate(faults):
             for key in list(values)[:3]:
@@ -106,7 +115,7 @@ def test_caches_are_exact_through_a_kill_a_pause_and_a_rolling_restart(
 
 def test_caches_start_again_when_unread_records_were_deleted(programs: list[Programs], cluster: LocalCluster) -> None:
     ottla(cluster, "topics", "create", "stock", "--partitions", "1")
-    with caching(programs, cluster, "stock", DAY_MS) as caches:
+    with caching(programs, cluster, "stock") as caches:
         with Producer(cluster.bootstrap) as producer:
             producer.send_and_wait("stock", b"1", key=b"old")
         until_exact(caches, {"old": "1"})
@@ -125,19 +134,25 @@ def test_caches_start_again_when_unread_records_were_deleted(programs: list[Prog
 def test_caches_start_again_when_they_may_have_missed_a_tombstone(
     programs: list[Programs], cluster: LocalCluster
 ) -> None:
-    """The old key leaves the log without a tombstone or an error, so only a new cache can lose it."""
-    retention_s = 4
+    """Compaction removes the old key with its tombstone, so only a new cache can lose it."""
+    configs = {"cleanup.policy": "compact", "delete.retention.ms": "1000", "segment.ms": "100"}
     with Producer(cluster.bootstrap) as producer, Admin(cluster.bootstrap) as admin:
-        admin.create_topic("rates", partitions=1)
+        admin.create_topic("rates", partitions=1, configs=configs | {"min.cleanable.dirty.ratio": "0"})
         producer.send_and_wait("rates", b"1", key=b"old")
-        with caching(programs, cluster, "rates", retention_s * 1000) as caches:
+        with caching(programs, cluster, "rates") as caches:
             until_exact(caches, {"old": "1"})
             with frozen(caches):
-                admin.delete_records("rates", 0)
-                producer.send_and_wait("rates", b"2", key=b"new")
-                time.sleep(retention_s)  # the elapsed time is the fault
+                # This ends the calls, which would still receive the tombstone.
+                cluster.down()
+                cluster.start_stopped()
+                ottla(cluster, "cluster", "check", "--nodes", "3", "--wait", f"{LIMIT_S:.0f}s")
+                producer.send_and_wait("rates", None, key=b"old")
+                deadline_s = time.monotonic() + LIMIT_S
+                while any(b"old" in keys_at(node.grpc, "rates") for node in cluster.nodes):
+                    assert time.monotonic() < deadline_s, "the tombstone is not removed"
+                    producer.send_and_wait("rates", b"2", key=b"new")
             until_exact(caches, {"new": "2"})
-    assert all("delete.retention.ms behind" in errors(output) for output in caches)
+    assert all("may have removed tombstones" in errors(output) for output in caches)
 
 
 def test_two_languages_book_no_seat_twice_through_a_kill(programs: list[Programs], cluster: LocalCluster) -> None:
@@ -147,8 +162,8 @@ def test_two_languages_book_no_seat_twice_through_a_kill(programs: list[Programs
         processes, answers = [], []
         for program in programs:
             _input, command = blocks(program.folder / "README.md", "bash")[1].split("|")
-            *words, _addresses, topic, retention_ms = shlex.split(command)
-            words = [*program.consume[: -len(words)], *words, addresses, topic, retention_ms]
+            *words, _addresses, topic = shlex.split(command)
+            words = [*program.consume[: -len(words)], *words, addresses, topic]
             process = subprocess.Popen(words, cwd=program.folder, stdin=PIPE, stdout=PIPE, encoding="utf-8")
             processes.append(stack.enter_context(process))
             stack.callback(process.kill)

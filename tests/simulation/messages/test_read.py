@@ -15,6 +15,7 @@ from ottla.cluster.messaging.consumers import batch_unpacker
 from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.partition_leader_client import LeaderAnswer, PartitionLeaderClient, ReadBatches
 from ottla.cluster.messaging.reading import read_service
+from ottla.cluster.messaging.reading.cursor import parse_cursor
 from ottla.cluster.security.audit.events import AuditEvent
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
@@ -293,8 +294,10 @@ async def test_a_cursor_that_moves_without_records_is_sent_soon_but_at_most_ten_
         for _ in range(100):
             await cluster.publish("other", key_text="other")
             await asyncio.sleep(0.01)
-        last = (await snapshot(cluster, OTHER, key_text="mine")).cursor
-        await until(lambda: bool(reader.responses) and reader.cursor == last, 0.2, "the moved cursor")
+        last = parse_cursor((await snapshot(cluster, OTHER, key_text="mine")).cursor).positions
+        await until(
+            lambda: bool(reader.responses) and parse_cursor(reader.cursor).positions == last, 0.2, "the moved cursor"
+        )
         count = len(reader.responses)
         assert 5 < count <= 10 * (now_s() - began_s) + 1
         await asyncio.sleep(5)

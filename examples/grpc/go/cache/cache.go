@@ -3,7 +3,6 @@ package cache
 
 import (
 	"context"
-	"errors"
 	"log"
 	"math/rand/v2"
 	"sync"
@@ -18,8 +17,6 @@ import (
 // The node responds every second, so three seconds of silence mean that it hangs.
 const maxSilence = 3 * time.Second
 
-var errBehind = errors.New("more than delete.retention.ms behind")
-
 // Cache holds the values of a topic up to a cursor.
 type Cache struct {
 	Changed *sync.Cond // hold its lock while you use the next three fields
@@ -27,18 +24,13 @@ type Cache struct {
 	Cursor  string
 	Ready   bool
 	backoff time.Duration
-	synced  time.Time // the cache has no key that was deleted before this time
 }
 
 // Start returns a cache that a goroutine keeps up to date. A permanent error ends the program.
-func Start(addresses, topic, deleteRetentionMs string) *Cache {
-	retention, err := time.ParseDuration(deleteRetentionMs + "ms")
-	if err != nil {
-		log.Fatal(err)
-	}
+func Start(addresses, topic string) *Cache {
 	c := &Cache{Changed: sync.NewCond(&sync.Mutex{})}
 	c.clear()
-	go c.keepUpToDate(addresses, topic, retention)
+	go c.keepUpToDate(addresses, topic)
 	return c
 }
 
@@ -55,14 +47,14 @@ func (c *Cache) Get(key string) ([]byte, string) {
 func (c *Cache) clear() {
 	c.Changed.L.Lock()
 	defer c.Changed.L.Unlock()
-	c.Values, c.Cursor, c.Ready, c.synced = map[string][]byte{}, "", false, time.Now()
+	c.Values, c.Cursor, c.Ready = map[string][]byte{}, "", false
 }
 
-func (c *Cache) keepUpToDate(addresses, topic string, retention time.Duration) {
+func (c *Cache) keepUpToDate(addresses, topic string) {
 	ctx, cluster := nodes.Connect(context.Background(), addresses)
 	for {
-		err := c.follow(ctx, cluster.Current(), topic, retention)
-		if code := status.Code(err); errors.Is(err, errBehind) || code == codes.OutOfRange {
+		err := c.follow(ctx, cluster.Current(), topic)
+		if code := status.Code(err); code == codes.OutOfRange {
 			log.Print("rebuilding: ", err)
 			c.clear()
 		} else if code == codes.ResourceExhausted || code == codes.DataLoss || !cluster.FailOver(err) {
@@ -75,10 +67,8 @@ func (c *Cache) keepUpToDate(addresses, topic string, retention time.Duration) {
 }
 
 // follow applies the responses of one call, and returns why the call has ended.
-func (c *Cache) follow(ctx context.Context, client pb.MessagingServiceClient, topic string, retention time.Duration) error {
-	began := time.Now()
-	// Only CaughtUp proves that the cache is not behind, and it comes once in each call.
-	ctx, cancel := context.WithTimeout(ctx, retention/2)
+func (c *Cache) follow(ctx context.Context, client pb.MessagingServiceClient, topic string) error {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watchdog := time.AfterFunc(maxSilence, cancel)
 	defer watchdog.Stop()
@@ -92,17 +82,13 @@ func (c *Cache) follow(ctx context.Context, client pb.MessagingServiceClient, to
 			return err
 		}
 		watchdog.Stop() // processing may take any time
-		// Round(0) selects the wall clock, which also runs while the machine sleeps.
-		if time.Since(c.synced.Round(0)) > retention {
-			return errBehind
-		}
-		c.apply(response, began)
+		c.apply(response)
 		c.backoff = 0
 		watchdog.Reset(maxSilence)
 	}
 }
 
-func (c *Cache) apply(response *pb.ReadResponse, began time.Time) {
+func (c *Cache) apply(response *pb.ReadResponse) {
 	c.Changed.L.Lock()
 	defer c.Changed.L.Unlock()
 	for _, item := range response.Records {
@@ -114,7 +100,7 @@ func (c *Cache) apply(response *pb.ReadResponse, began time.Time) {
 	}
 	c.Cursor = response.Cursor
 	if response.CaughtUp {
-		c.Ready, c.synced = true, began
+		c.Ready = true
 	}
 	if c.Ready && (len(response.Records) > 0 || response.CaughtUp) {
 		c.Changed.Broadcast()

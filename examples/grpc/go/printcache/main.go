@@ -1,4 +1,4 @@
-// Prints the latest value of each key after a change. Arguments: ADDRESSES TOPIC DELETE_RETENTION_MS.
+// Prints the latest value of each key after a change. Arguments: ADDRESSES TOPIC.
 package main
 
 import (
@@ -9,7 +9,7 @@ import (
 )
 
 func main() {
-	c := cache.Start(os.Args[1], os.Args[2], os.Args[3])
+	c := cache.Start(os.Args[1], os.Args[2])
 	c.Changed.L.Lock()
 	for {
 		if c.Ready {

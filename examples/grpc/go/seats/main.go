@@ -1,4 +1,4 @@
-// Books a seat for each input line "SEAT CUSTOMER". Arguments: ADDRESSES TOPIC DELETE_RETENTION_MS.
+// Books a seat for each input line "SEAT CUSTOMER". Arguments: ADDRESSES TOPIC.
 package main
 
 import (
@@ -59,7 +59,7 @@ func book(ctx context.Context, cluster *nodes.Nodes, seats *cache.Cache, topic, 
 
 func main() {
 	ctx, cluster := nodes.Connect(context.Background(), os.Args[1])
-	seats := cache.Start(os.Args[1], os.Args[2], os.Args[3])
+	seats := cache.Start(os.Args[1], os.Args[2])
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		seat, customer, _ := strings.Cut(lines.Text(), " ")
 		if book(ctx, cluster, seats, os.Args[2], seat, customer) {

@@ -1,5 +1,6 @@
 """A cursor survives its text form, and no other text is taken for one."""
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -24,7 +25,7 @@ NARROW = Cursor(UUID(int=7), False, {1: Position(5, 1)}, Coverage(began_with_tai
 
 def test_the_largest_cursor_fits() -> None:
     positions = {2**24 - 1 - index: Position(2**63 - 1, 2**31 - 1) for index in range(PARTITIONS_MAX)}
-    cursor = Cursor(UUID(int=7), False, positions, Coverage(frozenset(range(2**32 - KEYS_MAX, 2**32)), True))
+    cursor = Cursor(UUID(int=7), False, positions, Coverage(frozenset(range(2**32 - KEYS_MAX, 2**32)), True), 2**63 - 1)
     assert len(cursor.to_text()) <= CURSOR_BYTES_MAX
     assert parse_cursor(cursor.to_text()) == cursor
 
@@ -33,6 +34,9 @@ def test_cursors_that_clients_have_stored_stay_readable() -> None:
     text = "AQEAAAAAAAAAAAAAAAAAAAAHAAAAAAAAAAAAAAUAAAABAAABAAAAAAAAAAD_____CDh28w"
     assert (parse_cursor(text), SMALL.to_text()) == (SMALL, text)
     assert parse_cursor("AgAAAAAAAAAAAAAAAAAAAAAHAQHot75DAAABAAAAAAAAAAUAAAAB4YWOXA") == NARROW
+    assert parse_cursor("AwAAAAAAAAAAAAAAAAAAAAAHAAAAAAAAAAkBAei3vkMAAAEAAAAAAAAABQAAAAHcpw5M") == replace(
+        NARROW, synced_ms=9
+    )
 
 
 def test_a_cursor_that_was_cut_short_is_refused() -> None:

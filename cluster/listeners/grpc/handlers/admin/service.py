@@ -137,8 +137,10 @@ class GrpcAdmin:
             if not topic.HasField("error"):
                 topic.max_message_bytes = self._admin.max_message_bytes(topic.name)
                 topic.min_insync_replicas = self._admin.min_insync_replicas(topic.name)
-                topic_id = image.topics_by_name[topic.name].topic_id
-                topic.uses_object_store = bool(store_url(image)) or topic_id in image.remote_logs
+                topic.has_retention = self._admin.has_retention(topic.name)
+                found = image.topics_by_name[topic.name]
+                topic.original_partitions = found.original_partitions or len(found.partitions)
+                topic.uses_object_store = bool(store_url(image)) or found.topic_id in image.remote_logs
         return pb.GetMetadataResponse(
             cluster_id=image.cluster_id,
             controller_id=self._quorum.leader_id(),

@@ -26,7 +26,7 @@ from ottla.cluster.messaging.reading.cursor import CURSOR_BYTES_MAX, KEYS_MAX, p
 from ottla.cluster.messaging.reading.open_batches import OpenBatches
 from ottla.cluster.messaging.reading.read_options import ReadOptions
 from ottla.cluster.messaging.reading.read_service import ReadService
-from ottla.cluster.messaging.reading.topic_reader import TopicReader
+from ottla.cluster.messaging.reading.topic_reader import OPEN_TRANSACTIONS_MAX, TopicReader
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
@@ -43,6 +43,7 @@ from ottla.v1 import messaging_pb2 as pb
 REQUEST_BYTES_MAX = 16 << 10
 """The request stays in memory for as long as its call."""
 RESPONSE_BYTES_MIN = 2 * CURSOR_BYTES_MAX
+RESPONSE_OVERHEAD = CURSOR_BYTES_MAX + 20 * OPEN_TRANSACTIONS_MAX
 RECORD_OVERHEAD = 10
 """What a response adds to each record at most: its partition and its length."""
 SCAN_PAUSE_S = 0.001
@@ -203,7 +204,7 @@ class _ReadSession:
 
     def _put_records(self, response: pb.ReadResponse, batches: OpenBatches) -> int:
         """Add the decoded records that match and fit, and return how many were added or filtered out."""
-        room_bytes, text = min(self._max_bytes - CURSOR_BYTES_MAX, MAX_BYTES_PER_RESPONSE), self._request.text
+        room_bytes, text = min(self._max_bytes - RESPONSE_OVERHEAD, MAX_BYTES_PER_RESPONSE), self._request.text
         records, partition = response.records, batches.partition
         for count, record in enumerate(batches.records):
             if self._keys is None or self._matches(record, partition, self._keys):
@@ -222,7 +223,11 @@ class _ReadSession:
     async def _complete(self, response: pb.ReadResponse) -> None:
         """Add the cursor to a response, check it, and count it."""
         topic = self._request.topic
-        response.cursor, self._reader.has_moved = self._reader.cursor.to_text(), False
+        response.cursor, self._reader.has_moved = self._reader.cursor_text(), False
+        if open_transactions := self._reader.open_transactions():
+            response.held_back.offsets.update(open_transactions)
+        if response.caught_up:
+            response.original_partitions = self._reader.original_partitions
         if skipped := self._reader.skipped_partitions:
             response.skipped_partitions.extend(skipped)
             skipped.clear()
