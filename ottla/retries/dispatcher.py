@@ -360,6 +360,10 @@ class Dispatcher:
         """Return whether a record was fed and no longer needs to be handled."""
         return self._engine.is_finished(offset)
 
+    def count_unfinished(self, offsets: range) -> int:
+        """Return how many offsets that were not fed yet are neither finished nor in the retry log."""
+        return self._engine.count_unfinished(offsets)
+
     @property
     def by_key(self) -> bool:
         """Whether each record waits for the previous one with its key."""

@@ -792,8 +792,13 @@ class ConsumeResponse(_message.Message):
     ACK_LOST_FIELD_NUMBER: _builtins.int
     LEAVING_FIELD_NUMBER: _builtins.int
     ASSIGNED_FIELD_NUMBER: _builtins.int
+    DELETED_RECORDS_FIELD_NUMBER: _builtins.int
     leaving: _builtins.bool
     """The node is about to stop: drain this stream, and open a new one at another node."""
+    deleted_records: _builtins.int
+    """Set if a retention or a trim has deleted records before the group finished them: how many since the last response.
+    The group continues after them. It counts offsets, so transactions and compaction can make it too high.
+    """
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReceivedRecord]:
         """Empty for a keepalive: see keepalive_ms in Subscription."""
@@ -820,12 +825,15 @@ class ConsumeResponse(_message.Message):
         ack_lost: _abc.Iterable[_builtins.str] | None = ...,
         leaving: _builtins.bool = ...,
         assigned: _abc.Iterable[_common_pb2.TopicPartition] | None = ...,
+        deleted_records: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_deleted_records", b"_deleted_records", "deleted_records", b"deleted_records"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_lost", b"ack_lost", "acked", b"acked", "assigned", b"assigned", "leaving", b"leaving", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_deleted_records", b"_deleted_records", "ack_lost", b"ack_lost", "acked", b"acked", "assigned", b"assigned", "deleted_records", b"deleted_records", "leaving", b"leaving", "records", b"records"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__deleted_records: _TypeAlias = _typing.Literal["deleted_records"]  # noqa: Y015
+    _WhichOneofArgType__deleted_records: _TypeAlias = _typing.Literal["_deleted_records", b"_deleted_records"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__deleted_records) -> _WhichOneofReturnType__deleted_records | None: ...
 
 Global___ConsumeResponse: _TypeAlias = ConsumeResponse  # noqa: Y015
 
@@ -929,18 +937,24 @@ class PullResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     RECORDS_FIELD_NUMBER: _builtins.int
+    DELETED_RECORDS_FIELD_NUMBER: _builtins.int
+    deleted_records: _builtins.int
+    """As in ConsumeResponse. Only one caller of the group gets each count."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReceivedRecord]: ...
     def __init__(
         self,
         *,
         records: _abc.Iterable[Global___ReceivedRecord] | None = ...,
+        deleted_records: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_deleted_records", b"_deleted_records", "deleted_records", b"deleted_records"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_deleted_records", b"_deleted_records", "deleted_records", b"deleted_records", "records", b"records"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__deleted_records: _TypeAlias = _typing.Literal["deleted_records"]  # noqa: Y015
+    _WhichOneofArgType__deleted_records: _TypeAlias = _typing.Literal["_deleted_records", b"_deleted_records"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__deleted_records) -> _WhichOneofReturnType__deleted_records | None: ...
 
 Global___PullResponse: _TypeAlias = PullResponse  # noqa: Y015
 

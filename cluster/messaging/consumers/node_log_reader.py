@@ -1,6 +1,6 @@
 """Reads one partition continuously for a group, and skips records that were deleted meanwhile."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from ottla.cluster.messaging.consumers.batch_read import READ_BYTES, WAIT_MS, BatchRead
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
@@ -32,8 +32,11 @@ class NodeLogReader:
         start: int | None,
         lost: LostRecords | None = None,
         read_bytes: int = READ_BYTES,
+        *,
+        on_deleted: Callable[[range], None] | None = None,
     ) -> None:
-        """Without `start`, reading begins at the first record."""
+        """Without `start`, reading begins at the first record. `on_deleted` gets the offsets that are skipped."""
+        self._on_deleted = on_deleted
         self._node = dependencies
         self._lost = lost
         self._read_bytes = read_bytes
@@ -121,3 +124,5 @@ class NodeLogReader:
                 next_offset=reply.start,
             )
             self._next = reply.start
+            if self._on_deleted is not None:
+                self._on_deleted(range(offset, reply.start))

@@ -168,9 +168,11 @@ class NodeLogs:
         """Return a reader for a retry log that starts at an offset, or at the first record."""
         return NodeLogReader(self._node, topic, partition, start, self._lost, RETRY_LOG_READ_BYTES)
 
-    def follow_source(self, topic: str, partition: int, start: int) -> NodeLogReader:
+    def follow_source(
+        self, topic: str, partition: int, start: int, on_deleted: Callable[[range], None]
+    ) -> NodeLogReader:
         """Return a reader for a partition that a group consumes."""
-        return NodeLogReader(self._node, topic, partition, start, self._lost)
+        return NodeLogReader(self._node, topic, partition, start, self._lost, on_deleted=on_deleted)
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
         """Delete the records before an offset."""

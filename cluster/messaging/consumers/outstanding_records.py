@@ -40,6 +40,7 @@ class OutstandingRecords:
         self._claim_count = 0
         self._held: DeliveredRecord | None = None
         self._last: DeliveredRecord | None = None
+        self._deleted = 0
 
     # Partitions.
 
@@ -90,6 +91,16 @@ class OutstandingRecords:
         self._consumer_changed.set()
 
     # Deliveries.
+
+    def note_deleted(self, count: int) -> None:
+        """Count records that were deleted before the group had finished them."""
+        self._deleted += count
+        self._consumer_changed.set()
+
+    def take_deleted(self) -> int:
+        """Return what `note_deleted` has counted since the last call, for the next response."""
+        count, self._deleted = self._deleted, 0
+        return count
 
     def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
         """Return the next records. Only the first one may exceed `max_bytes`."""

@@ -63,7 +63,11 @@ class NodePartitionOwner:
 
     def open(self, dispatcher: Dispatcher, offset: int) -> Executor:
         """Start reading from an offset on and delivering the records."""
-        reader = self._logs.follow_source(self._source.topic, self._source.partition, offset)
+
+        def on_deleted(offsets: range) -> None:
+            self._records.note_deleted(dispatcher.count_unfinished(offsets))
+
+        reader = self._logs.follow_source(self._source.topic, self._source.partition, offset, on_deleted)
         return self._records.open_partition(dispatcher, reader)
 
     def close(self) -> None:

@@ -64,6 +64,8 @@ class Receive(msgspec.Struct, frozen=True, tag=True):
     dead_letter_expired: bool = False
     max_deliveries: int = 0
     latest: bool = False
+    is_last: bool = False
+    """Whether the client gets the reply even if it has no records."""
 
 
 class NegativeAck(msgspec.Struct, frozen=True, array_like=True):
@@ -107,6 +109,8 @@ class PullReply(msgspec.Struct, frozen=True):
     """The records that `Receive` has leased."""
     lost: Sequence[str] = ()
     """The ids of an `Acknowledge` that came too late."""
+    deleted: int = 0
+    """How many records were deleted before the group read them."""
 
 
 PULL: RpcMethod[PullQuery, PullReply] = RpcMethod("Pull", PullQuery, PullReply, TrafficClass.CLIENTS)
@@ -189,14 +193,15 @@ class PullService:
             except RetryTimeoutError as error:
                 raise PeerGoneError(f"{self._location.describe(request)} has not served the pull {error}") from None
             replied_s = now_s()
-            if reply.records or replied_s >= wait_ends_s:
+            if reply.records or reply.deleted or replied_s >= wait_ends_s:
                 return reply
             timeout_s = deadline_s - replied_s
 
     async def _poll_once(self, request: Receive, wait_ends_s: float, attempt_s: float) -> PullReply:
-        wait_s = min(max(wait_ends_s - asyncio.get_running_loop().time(), 0.001), attempt_s)
+        left_s = wait_ends_s - asyncio.get_running_loop().time()
+        wait_s = min(max(left_s, 0.001), attempt_s)
         # Rounded up: a shorter wait would repeat the request without a pause until the wait ends.
-        attempt = msgspec.structs.replace(request, wait_ms=math.ceil(1000 * wait_s))
+        attempt = msgspec.structs.replace(request, wait_ms=math.ceil(1000 * wait_s), is_last=left_s <= attempt_s)
         return await self._nodes.call_target_once(attempt, wait_s + REPLY_MARGIN_S)
 
     async def settle(self, settle: Acknowledge, max_wait_s: float) -> Sequence[str]:
@@ -235,7 +240,7 @@ class PullService:
     async def handle_rpc(self, query: PullQuery) -> PullReply:
         """Answer another node's request for a group that this node coordinates."""
         if isinstance(query, Receive):
-            return PullReply(records=await self._lease(query))
+            return await self._lease(query)
         group = self._groups.get(query.group)
         if isinstance(query, ReturnRecords):
             if group is not None:
@@ -249,7 +254,7 @@ class PullService:
         lost = group.extend(query.extend)
         return PullReply(lost=[*lost, *await group.acknowledge(query.ack)])
 
-    async def _lease(self, request: Receive) -> Sequence[DeliveredRecord]:
+    async def _lease(self, request: Receive) -> PullReply:
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + request.wait_ms / 1000
         before = self._groups.get(request.group)
@@ -276,7 +281,7 @@ class PullService:
         except AuthorizationError:
             group.return_unprocessed(request.pull_id)
             raise
-        return records
+        return PullReply(records, deleted=group.take_deleted() if records or request.is_last else 0)
 
     def _check_rights(self, request: Receive | Acknowledge, topics: Sequence[str]) -> None:
         """Raise AuthorizationError unless the client may consume all topics of the group."""

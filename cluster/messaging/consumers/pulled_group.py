@@ -129,6 +129,10 @@ class PulledGroup:
             self._lease(record.ack_id, lease)
         return records
 
+    def take_deleted(self) -> int:
+        """Return how many records were deleted unread since the last call."""
+        return self._consumer.records.take_deleted()
+
     def _require_exhausted(self, max_bytes: int) -> None:
         """Raise the reason why a pull has got no records, unless there are none."""
         for record in self._set_aside.values():

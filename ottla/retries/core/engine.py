@@ -510,6 +510,10 @@ class RetryEngine:
             and offset not in self._first_attempts
         )
 
+    def count_unfinished(self, offsets: range) -> int:
+        """Return how many offsets that were not fetched yet are neither finished nor in the retry log."""
+        return self._progress.count_unfinished(offsets)
+
     def hot_key(self) -> tuple[bytes, int] | None:
         """Return the key that has most of the unfinished records, with their number, if that leaves slots unused."""
         queue = max(self._records.queues(), key=lambda queue: len(queue.records), default=None)

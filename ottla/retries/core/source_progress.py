@@ -83,6 +83,12 @@ class SourceProgress:
         """Return whether the offset is before the next one to fetch."""
         return offset < self._next
 
+    def count_unfinished(self, offsets: range) -> int:
+        """Return how many of these offsets are not finished."""
+        start, end = max(offsets.start, self._finished.low), offsets.stop
+        finished = sum(len(range(max(span.start, start), min(span.end, end))) for span in self._finished.spans)
+        return len(range(start, end)) - finished
+
     @property
     def is_full(self) -> bool:
         """Whether a commit may soon be unable to list all finished records."""

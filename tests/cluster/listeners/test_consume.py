@@ -47,6 +47,7 @@ class Idle:
         self.changed = asyncio.Event()
         self.state = ConsumerState()
         self.commits = SimpleNamespace(have_outcomes=False)
+        self.records = SimpleNamespace(take_deleted=lambda: 0)
         self.partitions = SimpleNamespace(
             refusal=lambda: None, changes=0, claimed=0, lost=SimpleNamespace(error=lambda: None)
         )

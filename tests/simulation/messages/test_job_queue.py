@@ -2,108 +2,24 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
-from typing import Any
 
 import pytest
 
-from ottla.cluster.counters import RequestDurations, TrafficCounters
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
-from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.records import MIN_METADATA_LEVEL
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, NewTopic
-from ottla.simulator.cluster import SimCluster, until
-from ottla.v1 import log_pb2
+from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
+from tests.simulation.messages.queues import GROUP, Queue, deliveries, job_queue, jobs
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
 from tests.support.small_cluster import SETTLE_S, small_cluster
 
 pytestmark = pytest.mark.virtual_time
 
-GROUP, DEADLINE_MS = "workers", 1000
-WAIT_MS = 15_000
-"""Longer than a deadline and the pause before a record's last delivery."""
 LATEST, EARLIEST = pb.START_POSITION_LATEST, pb.START_POSITION_EARLIEST
-
-
-class Queue:
-    """Sends each call to a random node."""
-
-    def __init__(self, cluster: SimCluster) -> None:
-        self.cluster = cluster
-        self.topic = TOPIC
-        self._rng = cluster.stream("clients")
-
-    def broker(self) -> Broker:
-        return self._rng.choice(self.cluster.brokers())
-
-    def _listener(self) -> GrpcPull:
-        broker = self.broker()
-        return GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, TrafficCounters())
-
-    async def publish(self, *jobs: str, partition: int = 0) -> None:
-        broker = self.broker()
-        publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
-        records = [log_pb2.Record(value_text=job) for job in jobs]
-        await publisher.publish(ANYBODY, pb.PublishRequest(topic=self.topic, partition=partition, records=records), 30)
-
-    async def pull(self, **options: Any) -> Sequence[pb.ReceivedRecord]:
-        request = pb.PullRequest(
-            group=options.pop("group", GROUP),
-            topics=options.pop("topics", [self.topic]),
-            max_wait_ms=options.pop("max_wait_ms", WAIT_MS),
-            ack_deadline_ms=options.pop("ack_deadline_ms", DEADLINE_MS),
-            text=True,
-            **options,
-        )
-        return (await self._listener().pull(ANYBODY, request, None)).records
-
-    async def ack(self, records: Sequence[pb.ReceivedRecord]) -> None:
-        request = pb.AcknowledgeRequest(group=GROUP, ack=[each.ack_id for each in records])
-        assert not (await self._listener().acknowledge(ANYBODY, request, None)).ack_lost
-
-    async def nack(self, records: Sequence[pb.ReceivedRecord]) -> None:
-        request = pb.AcknowledgeRequest(group=GROUP, nack=[pb.Nack(ack_id=each.ack_id) for each in records])
-        await self._listener().acknowledge(ANYBODY, request, None)
-
-    async def work(self, **options: Any) -> list[str]:
-        """Acknowledge jobs until none is left, and return them. The job "crash" ends the work on its batch."""
-        done: list[str] = []
-        while records := await self.pull(**options):
-            if "crash" not in jobs(records):
-                await self.ack(records)
-                done += jobs(records)
-        return done
-
-    async def dead_letters(self) -> Sequence[pb.ReceivedRecord]:
-        topic = f"{GROUP}.dead-letters"
-        if topic not in self.broker().admin.image.topics_by_name:
-            return []
-        return await self.pull(group="operator", topics=[topic])
-
-
-def jobs(records: Sequence[pb.ReceivedRecord]) -> list[str]:
-    return [each.record.value_text for each in records]
-
-
-def deliveries(records: Sequence[pb.ReceivedRecord]) -> dict[str, int]:
-    return {each.record.value_text: each.delivery for each in records}
-
-
-@asynccontextmanager
-async def job_queue(*published: str, seed: int = 1) -> AsyncIterator[Queue]:
-    queue = Queue(await small_cluster(seed))
-    if published:
-        await queue.publish(*published)
-    async with asyncio.timeout(2 * SETTLE_S):
-        yield queue
-    await queue.cluster.stop()
 
 
 @pytest.mark.parametrize("seed", seeds(2))

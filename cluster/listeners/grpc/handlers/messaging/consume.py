@@ -353,6 +353,8 @@ class _ConsumeSession:
             self._nack_too_large(records[0], response.ByteSize())
             response.Clear()
         count_delivered(response.records, self._traffic)
+        if deleted := consumer.records.take_deleted():
+            response.deleted_records = deleted
         if consumer.commits.have_outcomes:
             acked, lost = consumer.commits.take_outcomes()
             response.acked.extend(acked)

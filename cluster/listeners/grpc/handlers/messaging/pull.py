@@ -86,7 +86,7 @@ class GrpcPull:
             latest=request.start == pb.START_POSITION_LATEST,
         )
         pulled = await self._pulls.pull_records(receive, _max_wait_s(math.inf, time_left_s))
-        response = pb.PullResponse()
+        response = pb.PullResponse(deleted_records=pulled.deleted or None)
         for record in pulled.records:
             put(response.records.add(), record, text=request.text)
         count_delivered(response.records, self._traffic)
