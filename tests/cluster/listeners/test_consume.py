@@ -47,7 +47,7 @@ class Idle:
         self.changed = asyncio.Event()
         self.state = ConsumerState()
         self.commits = SimpleNamespace(have_outcomes=False)
-        self.records = SimpleNamespace(take_deleted=lambda: 0)
+        self.records = SimpleNamespace(take_deleted=lambda: 0, has_sent_records=False, is_client_busy=False)
         self.partitions = SimpleNamespace(
             refusal=lambda: None, changes=0, claimed=0, lost=SimpleNamespace(error=lambda: None)
         )

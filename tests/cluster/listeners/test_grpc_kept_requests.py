@@ -63,7 +63,6 @@ async def serve_produce(client: Any) -> None:
 
 async def serve_consume(client: Any) -> None:
     consumer: Any = Idle(Rounds())
-    consumer.records = Mock()
     image = SimpleNamespace(topics_by_name={"t": None})
     node: Any = SimpleNamespace(open=lambda *_: consumer, image=image, refresh_topics=AsyncMock())
     await GrpcConsume(node, node, AllowAll(), TrafficCounters()).serve(ANYBODY, client)
