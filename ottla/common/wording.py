@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable
 
+UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+
 
 def counted(count: float, singular: str, plural: str = "") -> str:
     """Return a number with the words that agree with it, such as "1 fault" or "1,200 inputs were"."""
@@ -19,3 +21,11 @@ def named_nodes(node_ids: Iterable[int], singular: str = "", plural: str = "") -
     ids = sorted(node_ids)
     noun, verb = ("node", singular) if len(ids) == 1 else ("nodes", plural)
     return f"{noun} {listed(ids)} {verb}".rstrip()
+
+
+def human_size(size: int) -> str:
+    """Format a size: 1536 is "1.5 KiB"."""
+    value, unit = float(size), 0
+    while value >= 1024 and unit < len(UNITS) - 1:
+        value, unit = value / 1024, unit + 1
+    return f"{value:.1f} {UNITS[unit]}" if unit else f"{size} {UNITS[0]}"

@@ -1,0 +1,41 @@
+"""When a node's disk deserves a warning, and what to advise. Pure.
+
+`cluster check` and the console use this. The alert OttlaDiskFillsUp has the same rule in Prometheus' language.
+"""
+
+import heapq
+from collections.abc import Mapping
+
+from ottla.common.wording import human_size, listed
+
+NAMED_TOPICS = 3
+
+
+def is_filling_up(*, free_bytes: int, total_bytes: int, logs_bytes: int) -> bool:
+    """Return whether the logs have three quarters of the space that they can get, or the disk is nine tenths full.
+
+    The first rule gives an early warning on a volume of their own, and none on a laptop that is full of other files.
+    A size of 0 is unknown.
+    """
+    return total_bytes > 0 and (free_bytes < logs_bytes / 3 or free_bytes < total_bytes / 10)
+
+
+def largest_topics(sizes: Mapping[str, int]) -> list[tuple[str, int]]:
+    """Return the topics that a warning names, with their sizes."""
+    return heapq.nlargest(NAMED_TOPICS, (item for item in sorted(sizes.items()) if item[1]), key=lambda item: item[1])
+
+
+def retention_command(topic: str) -> str:
+    """Return the command that limits a topic to seven days."""
+    return f"`ottla topics alter {topic} --config retention.ms=604800000`"
+
+
+def space_advice(without_retention: Mapping[str, int]) -> str:
+    """Say how to gain space, given the bytes that a node has of each topic without a retention."""
+    if not (largest := largest_topics(without_retention)):
+        return "Enlarge the volume, or shorten the retention of large topics: `ottla topics list --long` shows them."
+    names = listed(f"{topic} ({human_size(size)})" for topic, size in largest)
+    return (
+        f"Without a retention, {names} only grow{'s' * (len(largest) == 1)}. Enlarge the volume, or set one: "
+        f"{retention_command(largest[0][0])} deletes records after seven days."
+    )
