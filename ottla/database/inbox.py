@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import count
 from typing import Any, Protocol, overload
 
-from sqlalchemy import Connection, delete, select, tuple_
+from sqlalchemy import Connection, delete, func, select, tuple_
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
 
 from ottla.common.durations import Duration, milliseconds
@@ -18,6 +18,10 @@ PURGE_EVERY = 100
 MAX_ROWS_PER_PURGE = 200
 """The maximum number of rows that one purge deletes. It exceeds the rows added between two purges, so that purging
 keeps up.
+"""
+CATCH_UP = timedelta(hours=1)
+"""Rows age against the newest row that is this old, not against the clock. After a pause of any length, the messages
+whose offsets were not committed therefore still find their rows.
 """
 
 
@@ -40,8 +44,8 @@ class Inbox:
 
     Args:
         group: The consumer group of the handlers.
-        keep: How long a message is remembered. This must exceed the time after which it may be delivered again: through
-            retries, an outage, or a redriven dead letter.
+        keep: How long a message is remembered. A pause of the group forgets nothing before it has caught up. Choose
+            a longer time if you reset offsets or redrive messages that may have had their effect this long ago.
     """
 
     def __init__(self, group: str, *, keep: Duration = "7d") -> None:
@@ -69,16 +73,22 @@ class Inbox:
             return PendingCheck(self, current, message)
         connection = current if isinstance(current, Connection) else current.connection()
         now = datetime.now(UTC)
+        # The insert comes first: SQLite does not wait for its write lock in a transaction that has already read.
+        is_new = add_new(connection, inbox, group_id=self._group, message_id=message.id, seen_at=now)
         if next(self._calls) % PURGE_EVERY == 0:
-            self._purge(connection, now - self._keep)
-        return add_new(connection, inbox, group_id=self._group, message_id=message.id, seen_at=now)
+            self._purge(connection, now)
+        return is_new
 
-    def _purge(self, connection: Connection, before: datetime) -> None:
+    def _purge(self, connection: Connection, now: datetime) -> None:
         """Delete some old rows, except those that another transaction is deleting."""
+        own = inbox.c.group_id == self._group
+        newest = connection.scalar(select(func.max(inbox.c.seen_at)).where(own, inbox.c.seen_at < now - CATCH_UP))
+        if newest is None:
+            return
         key = inbox.primary_key.columns
         old = (
             select(*key)
-            .where(inbox.c.group_id == self._group, inbox.c.seen_at < before)
+            .where(own, inbox.c.seen_at < newest - self._keep)
             .order_by(inbox.c.seen_at)
             .limit(MAX_ROWS_PER_PURGE)
             .with_for_update(skip_locked=True)

@@ -4,10 +4,11 @@ from datetime import timedelta
 from itertools import count
 
 from django.db import DEFAULT_DB_ALIAS, IntegrityError, transaction
+from django.db.models import Max
 from django.db.models.functions import Now
 
 from ottla.common.durations import Duration, milliseconds
-from ottla.database.inbox import MAX_ROWS_PER_PURGE, PURGE_EVERY, Received
+from ottla.database.inbox import CATCH_UP, MAX_ROWS_PER_PURGE, PURGE_EVERY, Received
 from ottla.django.transactions import rows_in_transaction
 
 
@@ -22,8 +23,8 @@ class Inbox:
 
     Args:
         group: The consumer group of the handlers.
-        keep: How long a message is remembered. This must exceed the time after which it may be delivered again: through
-            retries, an outage, or a redriven dead letter.
+        keep: How long a message is remembered. A pause of the group forgets nothing before it has caught up. Choose
+            a longer time if you reset offsets or redrive messages that may have had their effect this long ago.
         using: The alias of the database in `DATABASES`.
     """
 
@@ -52,7 +53,9 @@ class Inbox:
         except IntegrityError:
             return False
         if next(self._calls) % PURGE_EVERY == 0:
-            expired = rows.filter(group_id=self._group, seen_at__lt=Now() - self._keep)
-            unlocked = expired.order_by("seen_at").select_for_update(skip_locked=True)
-            expired.filter(message_id__in=unlocked.values("message_id")[:MAX_ROWS_PER_PURGE]).delete()
+            own = rows.filter(group_id=self._group)
+            if newest := own.filter(seen_at__lt=Now() - CATCH_UP).aggregate(newest=Max("seen_at"))["newest"]:
+                expired = own.filter(seen_at__lt=newest - self._keep)
+                unlocked = expired.order_by("seen_at").select_for_update(skip_locked=True)
+                expired.filter(message_id__in=unlocked.values("message_id")[:MAX_ROWS_PER_PURGE]).delete()
         return True

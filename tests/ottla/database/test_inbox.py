@@ -109,15 +109,25 @@ def test_old_rows_are_deleted_during_use(engine: Engine) -> None:
     with engine.begin() as connection:
         numbers = range(MAX_ROWS_PER_PURGE + 1)
         rows = [{"group_id": "billing", "message_id": f"old-{n:04}", "seen_at": old} for n in numbers]
+        rows.append({"group_id": "billing", "message_id": "recent", "seen_at": datetime.now(UTC) - timedelta(hours=2)})
         connection.execute(insert(table), rows)
     inbox = Inbox("billing", keep=timedelta(days=7))
     with engine.begin() as connection:
         assert inbox.first_time(connection, message(1000))
         left = connection.scalars(select(table.c.message_id).order_by("message_id")).all()
-        assert left == [f"old-{MAX_ROWS_PER_PURGE:04}", message(1000).id]
+        assert set(left) == {f"old-{MAX_ROWS_PER_PURGE:04}", message(1000).id, "recent"}
         for number in range(PURGE_EVERY):
             assert inbox.first_time(connection, message(2000 + number))
-        assert connection.scalar(select(func.count()).select_from(table)) == PURGE_EVERY + 1
+        assert connection.scalar(select(func.count()).select_from(table)) == PURGE_EVERY + 2
+
+
+def test_a_message_that_returns_after_a_long_pause_is_still_known(engine: Engine) -> None:
+    before_the_pause = datetime.now(UTC) - timedelta(days=30)
+    with engine.begin() as connection:
+        connection.execute(insert(table).values(group_id="billing", message_id=message(0).id, seen_at=before_the_pause))
+        inbox = Inbox("billing")
+        assert all(inbox.first_time(connection, message(1 + number)) for number in range(2 * PURGE_EVERY))
+        assert not inbox.first_time(connection, message(0))
 
 
 def _numbers(engine: Engine) -> Sequence[int]:

@@ -76,13 +76,13 @@ class Transactions(TransactionTestCase):
             thread.join()
         assert sorted(results) == [False] * 5 + [True]
 
-    def test_the_inbox_deletes_only_old_rows_of_its_group(self) -> None:
-        for group, days in (("billing", 8), ("billing", 6), ("mail", 8)):
+    def test_the_inbox_deletes_only_rows_of_its_group_that_were_old_before_a_pause(self) -> None:
+        for group, days in (("billing", 30), ("billing", 25), ("billing", 20), ("mail", 30)):
             InboxMessage.objects.create(group_id=group, message_id=f"{days}", seen_at=Now() - timedelta(days))
         with transaction.atomic():
             Inbox("billing").first_time(MESSAGE)
         remaining = {message.pk for message in InboxMessage.objects.all()}
-        assert remaining == {("billing", "6"), ("mail", "8"), ("billing", MESSAGE.id)}
+        assert remaining == {("billing", "25"), ("billing", "20"), ("mail", "30"), ("billing", MESSAGE.id)}
 
 
 class Connections(TransactionTestCase):
