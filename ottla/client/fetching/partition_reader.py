@@ -30,6 +30,7 @@ from ottla.client.fetching.uncommitted_records import UncommittedRecords
 from ottla.client.fetching.value_download import ValueDownload
 from ottla.client.offsets import IsolationLevel, OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode
 from ottla.records.placeholders import decode_with_placeholders
 from ottla.records.record import Record
@@ -69,6 +70,8 @@ class ReadPosition(msgspec.Struct):
     end_offset: int = -1
     """The end of the log, for the isolation level."""
     paused: bool = False
+    refused_offset: int = -1
+    """The offset that was outside the log, until the lookup has found where to continue."""
 
     def end_subscription(self) -> None:
         """Accept no more data until there is a new subscription."""
@@ -396,6 +399,7 @@ class PartitionReader:
             if self._reset == "error":
                 self.fail(error, topic_partition)
                 return
+            position.refused_offset = position.next_offset
             position.next_offset, position.spec = -1, OffsetSpec(self._reset)
         elif not error.retriable:
             self.fail(error)
@@ -449,6 +453,9 @@ class PartitionReader:
             position = unknown[TopicPartition(*key)]
             if position.next_offset < 0:
                 position.next_offset = offset.offset
+                if position.refused_offset >= 0:
+                    _warn_of_reset(TopicPartition(*key), position.refused_offset, offset.offset)
+            position.refused_offset = -1
 
     async def _look_up_committed(self, unknown: Mapping[TopicPartition, ReadPosition]) -> None:
         if not unknown:
@@ -502,3 +509,11 @@ class PartitionReader:
         if self._chunks:
             # Paused partitions may fill the buffer of this broker. The next poll drops their records.
             self.arrived.set()
+
+
+def _warn_of_reset(topic_partition: TopicPartition, refused: int, new: int) -> None:
+    if new > refused:
+        reason = f"a retention or a trim has deleted it, so up to {counted(new - refused, 'record')} will never be read"
+    else:
+        reason = "it is outside the log: the topic was created again, or has lost its end"
+    log.warning("%s-%d continues at offset %d instead of %d: %s", *topic_partition, new, refused, reason)
