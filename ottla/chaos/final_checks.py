@@ -13,6 +13,7 @@ from ottla.chaos.history import ViolationObserved
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, FaultRule
+from ottla.chaos.targets.ports import TEST_RETENTION
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
@@ -73,7 +74,7 @@ class FinalChecks:
         rule = FaultRule(kinds, ("leader", "follower", "controller"), IDLE_FAULT_S, at=1, once=True)
         scenario = replace(self._scenario, faults=(rule,), overlap=False, seconds=IDLE_FAULT_S)
         topic, plan = f"{self._observer.topic}-idle", plan_faults(scenario, scenario.seed or 0)
-        await self._target.admin.create_topic(topic, scenario.nodes, 3, {"min.insync.replicas": "2"})
+        await self._target.admin.create_topic(topic, scenario.nodes, 3, {**TEST_RETENTION, "min.insync.replicas": "2"})
         self._observer.other_topics.append(topic)
         nemesis = Nemesis(scenario, self._target, self._observer, self._recorder, first_number=fault_number)
         async with asyncio.TaskGroup() as tasks:

@@ -24,7 +24,7 @@ from ottla.chaos.scenario import ChaosScenario, Workload
 from ottla.chaos.shares.workload import ShareClients
 from ottla.chaos.storage.restores import URL_KEY, RestoreCheck
 from ottla.chaos.storage.workload import StorageClients
-from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget, ServiceInstances
+from ottla.chaos.targets.ports import TEST_RETENTION, ChaosTarget, OwnedTarget, ServiceInstances
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.workload import TransactionClients
 from ottla.client.errors import ClientError
@@ -224,7 +224,7 @@ class ChaosRun:
     async def _create_topic(self) -> None:
         await self._require_health()
         workload, replicas = self.scenario.workload, min(REPLICAS, len(self._target.ids))
-        config = {"min.insync.replicas": str(replicas // 2 + 1)}
+        config = {**TEST_RETENTION, "min.insync.replicas": str(replicas // 2 + 1)}
         self._has_topic = True
         if self._transactions is not None:
             await self._transactions.create_topics(replicas, config)

@@ -18,7 +18,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ERROR_MAX, AppFinished, AppRecordSent, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
-from ottla.chaos.targets.ports import ChaosTarget
+from ottla.chaos.targets.ports import TEST_RETENTION, ChaosTarget
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.consumer import Consumer
 from ottla.client.producer import Producer
@@ -56,7 +56,7 @@ class PythonApp:
     async def start_app(self, tasks: asyncio.TaskGroup, partitions: int, replicas: int) -> None:
         """Create the topics, and start the app and its producer. Raises ClientError."""
         for topic in self._workload.topics:
-            await self._target.admin.create_topic(topic, partitions, replicas, {})
+            await self._target.admin.create_topic(topic, partitions, replicas, TEST_RETENTION)
         self._file.app.redirect(self._target.grpc, self._calls)
         self._sending, self._working = tasks.create_task(self._send_records()), tasks.create_task(self._run_worker())
 

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.chaos.targets.ports import TEST_RETENTION
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.common.wording import counted
@@ -64,7 +65,7 @@ class TopicChurn(FaultKind):
         admin, topic = injection.target.admin, f"{injection.observer.topic}-churn-{injection.number}"
         replicas = min(2, len(injection.target.ids))
         await _retry_request(
-            injection, lambda: admin.create_topic(topic, 5, replicas, {}), ErrorCode.TOPIC_ALREADY_EXISTS
+            injection, lambda: admin.create_topic(topic, 5, replicas, TEST_RETENTION), ErrorCode.TOPIC_ALREADY_EXISTS
         )
         await injection.hold()
         await _retry_request(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -79,7 +80,9 @@ class RecreateTopic(FaultKind):
         replicas = min(2, len(injection.target.ids))
         for _ in range(2):
             await _retry_request(
-                injection, lambda: admin.create_topic(topic, 3, replicas, {}), ErrorCode.TOPIC_ALREADY_EXISTS
+                injection,
+                lambda: admin.create_topic(topic, 3, replicas, TEST_RETENTION),
+                ErrorCode.TOPIC_ALREADY_EXISTS,
             )
             await injection.hold(injection.seconds / 2)
             await _retry_request(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)

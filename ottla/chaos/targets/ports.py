@@ -13,6 +13,8 @@ TargetType = Literal["simulator", "new", "compose", "hooks"]
 """The type "new" is real processes that the test starts; "hooks" is any cluster with a shell command per action."""
 LOG_LINES_MAX, LINE_MAX = 50_000, 500
 """This many lines of each instance of a service are kept, with this many characters."""
+TEST_RETENTION = {"retention.ms": "604800000"}
+"""Frees the disks of the topics that an interrupted test leaves behind."""
 _PROCESS_ACTIONS = frozenset({"kill", "stop", "start", "pause", "resume"})
 ACTIONS: dict[TargetType, frozenset[str]] = {
     "compose": _PROCESS_ACTIONS | {"cut-links"},

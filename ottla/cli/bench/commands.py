@@ -14,6 +14,9 @@ from ottla.cli.records import Codec
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.common.platforms import require_node_support
 
+RETENTION = {"retention.ms": "86400000"}
+"""Frees the disks if a run is killed before it deletes its topic."""
+
 app = typer.Typer(
     no_args_is_help=True,
     help="Measure the throughput, latency and failover of a cluster from this machine. Results depend on the "
@@ -163,7 +166,9 @@ def _measure(
         name = topic or f"bench-{time.time_ns() // 1_000_000}"
         async with Admin(bootstrap) as admin:
             if not topic:
-                await admin.create_topic(name, partitions=partitions, replication_factor=replication_factor)
+                await admin.create_topic(
+                    name, partitions=partitions, replication_factor=replication_factor, configs=RETENTION
+                )
             try:
                 with common.progress_bar("measuring", total) as progress:
                     figures: Mapping[str, Any] = await work(name, progress)
