@@ -15,6 +15,7 @@ from docs import messages, openapi, tour, transcripts
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.settings.node_config import NOT_KEYS, NodeConfig
 from ottla.cluster.settings.sources import environment_name
+from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, OWN_DEFAULTS
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -70,6 +71,12 @@ file, because the controller and every replica must use the same value ([decisio
 There is one exception: the node that forms the cluster copies them from its file into the metadata.
 
 Ottla rejects Kafka values that it does not support.
+
+## Ottla's and Kafka's defaults
+
+With Ottla's defaults, nothing expires unless you set a retention. With Kafka's, records and the offsets of idle groups
+are deleted after seven days, and a new share group skips the records that are waiting. The tables show both values
+where they differ. [Retention](../guides/operations/retention.md) says how a cluster chooses, and how to change it.
 """
 
 NODE = """
@@ -223,7 +230,12 @@ def _group_rows() -> Iterator[Sequence[str]]:
 
 
 def _default(each: Definition) -> str:
-    return _code(each.default_text)
+    if each.key == DEFAULTS_KEY:
+        return "[chosen once](#ottlas-and-kafkas-defaults)"
+    own = OWN_DEFAULTS.get(TOPIC_SYNONYMS.get(each.key, each.key))
+    return (
+        _code(each.default_text) if own is None else f"{_code(own)}; with Kafka's defaults {_code(each.default_text)}"
+    )
 
 
 def _code(text: str) -> str:

@@ -82,6 +82,11 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
         """Whether old segments are deleted by time and size."""
         return "delete" in self.cleanup_policy
 
+    @property
+    def keeps_everything(self) -> bool:
+        """Whether every record stays only because no retention is set."""
+        return self.cleanup_policy == "delete" and max(self.retention_ms, self.retention_bytes) < 0
+
     def __post_init__(self) -> None:
         """Validate the settings. Raises ValueError naming the setting."""
         for name, minimum in _MINIMUMS.items():

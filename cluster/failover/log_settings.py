@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from msgspec import structs
 
+from ottla.kraft.metadata.config_definitions import AS_TOTAL, WEEK_MS
 from ottla.kraft.metadata.effective_config import (
     ConfigLayers,
     broker_value,
@@ -16,7 +17,7 @@ from ottla.kraft.metadata.effective_config import (
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, changed_configs
 from ottla.kraft.metadata.records import ResourceType
 from ottla.kraft.metadata.remote_config import TIERED_KEY
-from ottla.kraft.metadata.topic_roles import rules_of
+from ottla.kraft.metadata.topic_roles import TopicRole, role_of, rules_of
 from ottla.storage.log_config import INT64_MAX, MAX_BATCH_BYTES, LogConfig
 
 
@@ -70,8 +71,19 @@ class TopicSettings:
 def _with_object_store(log: LogConfig, layers: ConfigLayers) -> LogConfig:
     if log.compacts or not topic_value(layers, TIERED_KEY):
         return structs.replace(log, is_backed_up=True)
-    local_ms, local_bytes = (max(topic_value(layers, f"local.retention.{unit}"), -1) for unit in ("ms", "bytes"))
-    return structs.replace(log, is_backed_up=True, local_retention_ms=local_ms, local_retention_bytes=local_bytes)
+    local_ms, local_bytes = (topic_value(layers, f"local.retention.{unit}") for unit in ("ms", "bytes"))
+    if layers.has_ottla_defaults and log.keeps_everything and local_ms == AS_TOTAL and local_bytes < 0:
+        # Otherwise tiering would never free the disks. The store keeps the records.
+        local_ms = WEEK_MS
+    return structs.replace(
+        log, is_backed_up=True, local_retention_ms=max(local_ms, -1), local_retention_bytes=max(local_bytes, -1)
+    )
+
+
+def grows_without_limit(topic: str, log: LogConfig) -> bool:
+    """Return whether a log fills the disk for lack of a retention. A retry log must have none, and trims itself."""
+    is_tiered = max(log.local_retention_ms, log.local_retention_bytes) >= 0
+    return log.keeps_everything and not is_tiered and role_of(topic) is not TopicRole.RETRY_LOG
 
 
 def log_config(layers: ConfigLayers) -> LogConfig:

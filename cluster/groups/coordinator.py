@@ -230,14 +230,14 @@ class Coordinator:
             yield from self.offsets.correct_times(lag)
         self._corrected = len(behind)
 
-    def expire_offsets(self, now: Timestamps) -> list[GroupStep]:
+    def expire_offsets(self, now: Timestamps, restored_wall_ms: int = 0) -> list[GroupStep]:
         """Delete offsets that were unused for the retention time, and groups that are empty without them."""
         steps = []
         for group_id in self.group_ids():
             if self.offsets.has_pending_commits(group_id):
                 # A commit is pending. The known offsets are outdated, and a tombstone would delete the new one.
                 continue
-            records = self._expired(group_id, now)
+            records = self._expired(group_id, now, restored_wall_ms)
             left = len(self.offsets.of(group_id)) - len(records)
             if not left and self.groups.kind_of(group_id).is_abandoned(group_id):
                 steps.append(self.delete_group(group_id))
@@ -245,7 +245,7 @@ class Coordinator:
                 steps.append(GroupStep(records=records))
         return steps
 
-    def _expired(self, group_id: str, now: Timestamps) -> list[GroupRecord]:
+    def _expired(self, group_id: str, now: Timestamps, restored_wall_ms: int) -> list[GroupRecord]:
         retention = self.groups.kind_of(group_id).offset_retention(group_id)
         if retention is None:
             # Nothing expires while it is unknown which topics are read (KAFKA-13636).
@@ -254,6 +254,6 @@ class Coordinator:
             group_id,
             wall_ms=now.wall_ms,
             retention_ms=self._context.settings.offsets_retention_ms,
-            since_wall_ms=retention.empty_since_wall_ms,
+            since_wall_ms=max(retention.empty_since_wall_ms, restored_wall_ms),
             subscribed=retention.subscribed,
         )

@@ -83,14 +83,12 @@ class Coordinators:
     async def _expire_offsets(self) -> None:
         while True:
             await self._wait_for_expiry_check()
-            # The retention of restored offsets counts from the restore, as that of the records does.
-            restored_for_ms = self._clock.wall_ms() - self._metadata.image.restore.completed_ms
-            if self._clock.may_delete and restored_for_ms >= self._settings.current().offsets_retention_ms:
+            if self._clock.may_delete:
                 behind = self._recorded_times.behind(self._clock.now_ms(), self._clock.wall_ms())
                 if behind is not None:
                     self._clock_lags.append(behind)
                 for shard in self._runtime.shards():
-                    shard.submit_event(ExpireOffsets(self._clock_lags))
+                    shard.submit_event(ExpireOffsets(self._clock_lags, self._metadata.image.restore.completed_ms))
 
     async def _wait_for_expiry_check(self) -> None:
         left_s = EXPIRY_CHECK_S

@@ -26,7 +26,7 @@ class MemberView(NamedTuple):
 
 
 class GroupView(NamedTuple):
-    """A group as ListGroups and DescribeGroups show it, with Kafka's names for its type and state."""
+    """A group as DescribeGroups shows it, with Kafka's names for its type and state."""
 
     group_id: str
     group_type: str

@@ -172,9 +172,11 @@ class ExpireOffsets(Struct, frozen=True):
 
     behind: Sequence[ClockLag] = ()
     """All corrections of a clock that was behind, in order."""
+    restored_wall_ms: int = 0
+    """The retention of restored offsets counts from the restore, as that of the records does."""
     key: None = None
 
     def steps(self, coordinator: Coordinator, now: Timestamps) -> Iterable[GroupStep]:
         """Correct the commit times, then delete expired offsets."""
         yield from coordinator.correct_times(self.behind)
-        yield from coordinator.expire_offsets(now)
+        yield from coordinator.expire_offsets(now, self.restored_wall_ms)

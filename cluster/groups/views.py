@@ -25,6 +25,18 @@ class ConsumerGroupView(NamedTuple):
     members: tuple[ConsumerMemberView, ...]
 
 
+class GroupListing(NamedTuple):
+    """A group as ListGroups shows it, with Kafka's names for its type and state."""
+
+    group_id: str
+    group_type: str
+    state: str
+    protocol_type: str
+    offset_count: int
+    idle_since_wall_ms: int | None
+    """The last known use of a group that has offsets and no members. KIP-848 groups store only that of commits."""
+
+
 def describe_consumer_group(coordinator: Coordinator, group_id: str, default_assignor: str) -> ConsumerGroupView | None:
     """Return the committed state of a KIP-848 group, or None if the group is not one."""
     group = coordinator.groups.consumer.groups.get(group_id)
@@ -49,6 +61,10 @@ def described(coordinator: Coordinator, group_id: str) -> GroupView:
     return coordinator.groups.kind_of(group_id).describe(group_id)
 
 
-def listed(coordinator: Coordinator) -> list[GroupView]:
-    """Return all groups without their members."""
-    return [described(coordinator, group_id)._replace(members=()) for group_id in coordinator.group_ids()]
+def listed(coordinator: Coordinator, group_id: str) -> GroupListing:
+    """Return an existing group as ListGroups shows it."""
+    group, offsets = described(coordinator, group_id), coordinator.offsets.of(group_id)
+    idle_since_wall_ms = None
+    if offsets and group.state == "Empty":
+        idle_since_wall_ms = max(group.since_wall_ms, *(offset.committed_wall_ms for offset in offsets.values()))
+    return GroupListing(group_id, group.group_type, group.state, group.protocol_type, len(offsets), idle_since_wall_ms)

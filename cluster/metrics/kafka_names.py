@@ -4,6 +4,7 @@ There are two common spellings: Strimzi's (`..._total`, `..._percent`) and that 
 (`...persec`). Dashboards and alert rules expect one of them, so it is a setting (`metrics.names`).
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -15,6 +16,7 @@ from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
 from ottla.cluster.metrics.tls_names import tls_families
 from ottla.common.clock import wall_ms
+from ottla.common.disk_space import largest_topics
 from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, single_series
 from ottla.kraft.raft.ready import Role
 
@@ -62,6 +64,24 @@ async def families(facts: NodeSnapshot, spelling: MetricSpelling) -> list[Family
         *_requests(facts, spelling),
         *_topics(facts, spelling),
         *await _replicas(facts.replicas),
+        *await _disk_use(facts.replicas),
+    ]
+
+
+async def _disk_use(replicas: Sequence[ReplicaFacts]) -> list[Family]:
+    logs_bytes, without_retention = 0, Counter[str]()
+    async for replica in in_slices(replicas):
+        logs_bytes += replica.size_bytes
+        if replica.grows_without_limit:
+            without_retention[replica.topic] += replica.size_bytes
+    return [
+        _gauge("ottla_disk_logs_bytes", "Disk space used by the node's replicas.", logs_bytes),
+        Family(
+            "ottla_topic_without_retention_bytes",
+            MetricKind.GAUGE,
+            "Disk space used by the node's largest topics that have no retention.",
+            [Sample(labels(topic=topic), size) for topic, size in largest_topics(without_retention)],
+        ),
     ]
 
 

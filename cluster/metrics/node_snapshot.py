@@ -26,6 +26,7 @@ class ReplicaFacts(NamedTuple):
     in_sync: int
     min_in_sync: int
     last_stable_offset_lag: int = 0
+    grows_without_limit: bool = False
 
 
 class TransactionCounts(NamedTuple):

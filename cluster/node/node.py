@@ -478,7 +478,7 @@ def _complete_config(config: NodeConfig, endpoints: dict[str, Endpoint]) -> Node
         log.warning("reachable from the network without authentication or without encryption", addresses=addresses)
     if not config.alone:
         defaults = replication_defaults(len(parse_voters(config.controller_quorum_voters)), config.static)
-        return msgspec.structs.replace(config, formation_defaults=defaults)
+        return msgspec.structs.replace(config, formation_defaults=config.formation_defaults | defaults)
     log.info("neither node.id nor controller.quorum.voters is set: starting a single-node cluster")
     voter = f"{config.node_id}@{endpoints[PEER].address}"
     return msgspec.structs.replace(config, controller_quorum_voters=voter)

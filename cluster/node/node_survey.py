@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.failover.log_settings import grows_without_limit
 from ottla.cluster.metrics.cluster_counts import count_cluster
 from ottla.cluster.metrics.node_snapshot import (
     BackupFacts,
@@ -194,6 +195,7 @@ def _replica(partition: Partition) -> ReplicaFacts:
         in_sync=0 if state is None else len(state.isr),
         min_in_sync=0 if state is None else state.effective_min_isr,
         last_stable_offset_lag=max(partition.high_watermark - partition.last_stable_offset, 0),
+        grows_without_limit=grows_without_limit(partition.topic, partition.log.config),
     )
 
 

@@ -39,7 +39,7 @@ from ottla.cluster.groups.requests import (
 )
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.groups.views import ConsumerGroupView, describe_consumer_group, described, listed
+from ottla.cluster.groups.views import ConsumerGroupView, GroupListing, describe_consumer_group, described, listed
 from ottla.cluster.security.audit.events import AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
@@ -383,14 +383,18 @@ class GroupService:
             raise GroupIdNotFoundError(f"Group {group_id} is not a consumer group.")
         return view
 
-    def list_all(self) -> list[GroupView]:
+    async def list_all(self) -> list[GroupListing]:
         """Return every group that this broker coordinates. Raises CoordinatorLoadInProgressError."""
-        views: list[GroupView] = []
-        for shard in self._coordinators.shards():
+        groups, yield_budget = [], YieldBudget()
+        for shard in list(self._coordinators.shards()):
             # If a shard has just ended, another broker lists its groups.
             with suppress(NotCoordinatorError):
-                views += listed(shard.require_loaded())
-        return views
+                coordinator = shard.require_loaded()
+                for group_id in coordinator.group_ids():
+                    await yield_budget.pause()
+                    if coordinator.exists(group_id):
+                        groups.append(listed(coordinator, group_id))
+        return groups
 
     async def delete(self, caller: Caller, group_id: str) -> None:
         """Delete a group and its offsets. Raises NonEmptyGroupError, GroupIdNotFoundError."""

@@ -7,6 +7,7 @@ from msgspec import structs
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
+from ottla.cluster.failover.log_settings import log_config
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
@@ -193,6 +194,11 @@ class MetadataView:
         layers = self.settings_layers(topic_resource(topic))
         is_limited = any(topic_value(layers, name) >= 0 for name in ("retention.ms", "retention.bytes"))
         return is_limited and "delete" in topic_value(layers, "cleanup.policy")
+
+    def keeps_everything(self, topic: str) -> bool:
+        """Return whether a topic exists, and neither a retention nor compaction limits it."""
+        layers = config_layers(self.image, topic=topic, node_id=self._node_id, static=self._static)
+        return self.image.topic(topic) is not None and log_config(layers).keeps_everything
 
     def own_settings_layers(self) -> ConfigLayers:
         """Return the settings of this node: cluster-wide, for this broker, and from its configuration file."""

@@ -30,6 +30,7 @@ from ottla.cluster.settings.sources import (
 )
 from ottla.common.secret import Secret, without_url_secrets
 from ottla.common.setting_names import intended_key
+from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, KAFKA
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.errors import InvalidConfigError
@@ -589,8 +590,10 @@ def load(
     config = _assemble(values | {"log.dir": combined.log_dir})
     refuse_kafka_data(files, config.log_dir)
     warnings += combined.warnings
+    asks_for_kafka = translation is not None or (file is not None and file.suffix == ".properties")
     return msgspec.structs.replace(
         config,
+        formation_defaults={DEFAULTS_KEY: KAFKA} if asks_for_kafka else {},
         ignored_keys=(*ignored,),
         warnings=(*warnings,),
         translation=translation,

@@ -79,12 +79,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged replicas that it has not repaired: `ottla cluster check` says why"
 
+      # The logs have three quarters of the space that they can get, or the disk is nine tenths full.
       - alert: OttlaDiskFillsUp
-        expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.1
+        expr: >
+          ottla_disk_free_bytes / ottla_disk_size_bytes
+          and (ottla_disk_free_bytes < ottla_disk_logs_bytes / 3 or ottla_disk_free_bytes < ottla_disk_size_bytes / 10)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space left"
+          description: >-
+            {{ with printf "sort_desc(ottla_topic_without_retention_bytes{instance=%q})" $labels.instance | query }}The
+            largest topics without a retention:{{ range . }} {{ .Labels.topic }} ({{ humanize1024 .Value }}B){{ end }}.
+            `ottla topics alter {{ . | first | label "topic" }} --config retention.ms=604800000` deletes records after seven
+            days.{{ else }}Enlarge the volume, or shorten the retention of large topics.{{ end }}
 
       - alert: OttlaBrokerIsDegraded
         expr: max by (broker, reason) (ottla_broker_degraded) > 0

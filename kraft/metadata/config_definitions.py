@@ -1,7 +1,8 @@
 """Every configuration key that can change while the cluster runs, of topics, brokers and groups.
 
-Names, defaults and units are Kafka's where Kafka has the setting. A topic that does not set a key uses the broker key
-of the same meaning (TOPIC_SYNONYMS). docs/reference/configuration.md is generated from this module.
+Names, defaults and units are Kafka's where Kafka has the setting; `cluster_defaults` has the few defaults that a
+cluster may replace. A topic that does not set a key uses the broker key of the same meaning (TOPIC_SYNONYMS).
+docs/reference/configuration.md is generated from this module.
 """
 
 import types
@@ -9,6 +10,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, structs
 
+from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY
 from ottla.kraft.metadata.config_engine import CAPPED, INT32_MAX, INT64_MAX, INT64_MIN, Definition, definitions, dotted
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY
 from ottla.kraft.metadata.share_config import BY_DURATION, ISO_DURATION
@@ -225,7 +227,12 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         int, _LOCAL, Meta(description="How much of a tiered partition stays on the disks; -2: `retention.bytes`.")
     ] = AS_TOTAL
     local_retention_ms: Annotated[
-        int, _LOCAL, Meta(description="How long records of a tiered topic stay on the disks; -2: `retention.ms`.")
+        int,
+        _LOCAL,
+        Meta(
+            description="How long records of a tiered topic stay on the disks; -2: `retention.ms`. With Ottla's "
+            "defaults, -2 means seven days if the topic has no other retention, local or total."
+        ),
     ] = AS_TOTAL
 
     # Without effect. They are checked, stored and described as in Kafka, because programs set them and read them back.
@@ -264,6 +271,15 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     auto_leader_rebalance_enable: Annotated[
         bool, Meta(description="Gradually return leadership to preferred replicas.")
     ] = True
+    cluster_defaults: Annotated[
+        Literal["ottla", "kafka"],
+        Meta(
+            description="Whose defaults apply where nothing is set. `ottla`: records and offsets stay until somebody "
+            "sets a retention, and share groups read all committed records. `kafka`: records and offsets are deleted "
+            "after seven days. A new cluster has `ottla`, unless it is configured with a `.properties` file or "
+            "`KAFKA_*` variables. It needs metadata level 8."
+        ),
+    ] = "kafka"
     default_replication_factor: Annotated[
         int,
         Meta(
@@ -397,7 +413,7 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             ge=1,
             le=INT32_MAX,
             description="A group's offsets are deleted this long after its last member has left, or after the last "
-            "commit of a group that never had members.",
+            "commit of a group that never had members. The maximum means never.",
         ),
     ] = 7 * 24 * 60
     offsets_topic_num_partitions: Annotated[
@@ -663,6 +679,7 @@ CLUSTER_ONLY_KEYS = frozenset(
     [TOPIC_SYNONYMS[key] for key in SAFETY_KEYS]
     + [
         "auto.leader.rebalance.enable",
+        DEFAULTS_KEY,
         "default.replication.factor",
         "group.consumer.assignors",
         "group.consumer.heartbeat.interval.ms",

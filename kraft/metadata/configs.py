@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from msgspec import structs
 
 from ottla.kraft.metadata.client_metrics import CLIENT_METRICS_KEYS, check_client_metrics
+from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, check_defaults
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
     KAFKA_TOPIC_KEYS,
@@ -95,6 +96,8 @@ def _alter(draft: Draft, change: ConfigChange) -> None:
     old = draft.delta.config(resource)
     values = _values(draft, change, old)
     changed = {key: value for key, value in values.items() if old.get(key) != value}
+    if DEFAULTS_KEY in changed:
+        check_defaults(draft.image.metadata_level, changed[DEFAULTS_KEY])
     if old.get(URL_KEY) and not changed.get(URL_KEY, old[URL_KEY]):
         check_store_is_unused(draft.image)
     for key, value in changed.items():

@@ -1,4 +1,4 @@
-"""The effective configuration with its sources: topic > broker > cluster > static > default.
+"""The effective configuration with its sources: topic > broker > cluster > static > default, Ottla's or Kafka's.
 
 `static` is a node's configuration at its start (its file, environment, --set), as text by broker key. CLUSTER_ONLY_KEYS
 skip the broker and static layers, because all nodes must use the same value. The cluster's first controller writes its
@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import Struct
 
+from ottla.kraft.metadata.cluster_defaults import OTTLA, OWN_DEFAULTS, chosen_defaults
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -95,6 +96,17 @@ class ConfigLayers(Struct, frozen=True):
     cluster: Mapping[str, str] = NOTHING
     static: Mapping[str, str] = NOTHING
 
+    @property
+    def has_ottla_defaults(self) -> bool:
+        """Whether the cluster has chosen Ottla's defaults."""
+        return chosen_defaults(self.cluster) == OTTLA
+
+    def default(self, definition: Definition) -> str:
+        """Return the text of a broker's or a group's key that is set nowhere."""
+        if definition.key in OWN_DEFAULTS and self.has_ottla_defaults:
+            return OWN_DEFAULTS[definition.key]
+        return definition.default_text
+
     def topic_value(self, key: str) -> tuple[str, ConfigSource]:
         """Return a topic key's effective text and its source."""
         if key in self.topic:
@@ -111,7 +123,7 @@ class ConfigLayers(Struct, frozen=True):
             return self.cluster[key], ConfigSource.CLUSTER
         if key in self.static and key not in CLUSTER_ONLY_KEYS:
             return self.static[key], ConfigSource.STATIC
-        return BROKER_KEYS[key].default_text, ConfigSource.DEFAULT
+        return self.default(BROKER_KEYS[key]), ConfigSource.DEFAULT
 
     def topic_synonyms(self, key: str) -> tuple[Synonym, ...]:
         """Return all places where a topic key's value is set, in order of precedence."""
@@ -126,7 +138,7 @@ class ConfigLayers(Struct, frozen=True):
             (self.static, ConfigSource.STATIC),
         )
         set_ = tuple(Synonym(key, values[key], source) for values, source in places if key in values)
-        return (*set_, Synonym(key, BROKER_KEYS[key].default_text, ConfigSource.DEFAULT))
+        return (*set_, Synonym(key, self.default(BROKER_KEYS[key]), ConfigSource.DEFAULT))
 
 
 def config_layers(

@@ -68,7 +68,7 @@ def describe_group(values: Mapping[str, str], layers: ConfigLayers) -> list[Effe
     described = []
     for key, definition in GROUP_KEYS.items():
         own = (Synonym(key, values[key], ConfigSource.GROUP),) if key in values else ()
-        default = (Synonym(key, definition.default_text, ConfigSource.DEFAULT),)
+        default = (Synonym(key, layers.default(definition), ConfigSource.DEFAULT),)
         places = own + (layers.broker_synonyms(GROUP_LIMITS[key].default) if key in GROUP_LIMITS else default)
         described.append(
             EffectiveValue(key, places[0].value, places[0].source, definition.documentation, synonyms=places)
@@ -80,7 +80,7 @@ def group_value(values: Mapping[str, str], layers: ConfigLayers, key: str) -> An
     """Return a group's effective value, within the present limits."""
     definition, limits, text = GROUP_KEYS[key], GROUP_LIMITS.get(key), values.get(key)
     if limits is None:
-        return definition.default if text is None else definition.parse(text)
+        return definition.parse(layers.default(definition) if text is None else text)
     value = broker_value(layers, limits.default) if text is None else definition.parse(text)
     return max(broker_value(layers, limits.minimum), min(value, broker_value(layers, limits.maximum)))
 

@@ -17,6 +17,13 @@ if TYPE_CHECKING:
 ADVICE_S = 3.0
 """How long to wait for the data that recommendations need."""
 
+DEFAULTS = {
+    "ottla": "Ottla's defaults: records and offsets stay until you set a retention.",
+    "kafka": "Kafka's defaults: records and the offsets of idle groups are deleted after seven days, unless you set "
+    "another retention. `ottla cluster configs --set cluster.defaults=ottla` keeps them.",
+    None: "The cluster's defaults are unknown: `ottla cluster configs` says why.",
+}
+
 cluster_app = typer.Typer(no_args_is_help=True, help="Show and change the cluster and its brokers.")
 quorum_app = typer.Typer(no_args_is_help=True, help="Show and change the metadata quorum, which elects the controller.")
 
@@ -25,13 +32,16 @@ Node = Annotated[int, typer.Argument(metavar="NODE")]
 
 @cluster_app.command(name="describe")
 def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
-    """Show the cluster id, the controller and the brokers, grouped by host."""
+    """Show the cluster id, the controller, the brokers grouped by host, and whose defaults the cluster has."""
 
     async def work(admin: "Admin") -> Any:
         cluster = await admin.describe_cluster()
-        return cluster, await _advice(admin, cluster)
+        configs = await _cluster_configs(admin)
+        return cluster, configs, await _advice(admin, cluster, configs)
 
-    cluster, advice = common.ask_admin(bootstrap, work)
+    cluster, configs, advice = common.ask_admin(bootstrap, work)
+    # A node of 0.5.0 does not know the key.
+    defaults = configs.get("cluster.defaults", "kafka") if configs else None
     brokers = [
         {
             "node_id": broker.node_id,
@@ -54,6 +64,7 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
                 "cluster_id": cluster.cluster_id,
                 "controller_id": cluster.controller_id,
                 "metadata_level": cluster.metadata_level,
+                "defaults": defaults,
                 "unclean_leader_elections": cluster.unclean_leader_elections,
                 "stale": cluster.stale,
                 "brokers": brokers,
@@ -62,6 +73,7 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
         )
         return
     _print_cluster(cluster, brokers)
+    echo(DEFAULTS[defaults])
     for recommendation in advice:
         echo(recommendation, err=True)
 
@@ -105,18 +117,27 @@ def _print_cluster(cluster: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
         )
 
 
-async def _advice(admin: "Admin", cluster: Any) -> list[str]:
-    """Return no recommendations if the cluster has other problems or does not respond in time."""
-    from ottla.cli.advice import growth_advice, host_advice, level_advice
-    from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
+async def _cluster_configs(admin: "Admin") -> dict[str, str]:
+    """Return the settings for all brokers, or none if the caller may not see them or they do not arrive in time."""
     from ottla.v1 import admin_pb2
 
-    if cluster.controller_id < 0 or cluster.stale:
-        return []
     all_brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
     try:
         async with asyncio.timeout(ADVICE_S):
-            configs = {entry.name: entry.value for entry in await admin.configs(all_brokers)}
+            return {entry.name: entry.value for entry in await admin.configs(all_brokers)}
+    except (TimeoutError, OttlaError):
+        return {}
+
+
+async def _advice(admin: "Admin", cluster: Any, configs: Mapping[str, str]) -> list[str]:
+    """Return no recommendations if the cluster has other problems or does not respond in time."""
+    from ottla.cli.advice import growth_advice, host_advice, level_advice
+    from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
+
+    if cluster.controller_id < 0 or cluster.stale or not configs:
+        return []
+    try:
+        async with asyncio.timeout(ADVICE_S):
             topics = await admin.topics()
     except (TimeoutError, OttlaError):
         return []

@@ -10,6 +10,7 @@ import typer
 from ottla.cli import common
 from ottla.cli.completion import Group, group_names
 from ottla.cli.configs import Set, Unset, show_or_change
+from ottla.cli.idle_groups import confirmed_groups
 from ottla.cli.terminal import as_line, echo
 
 app = typer.Typer(no_args_is_help=True, help="Show consumer and share groups, and change their offsets.")
@@ -154,31 +155,51 @@ def describe(
 def delete(
     group: Groups = None,
     all_groups: AllGroups = False,
+    prefix: Annotated[
+        str | None, typer.Option(metavar="TEXT", help="The groups without members whose names begin with this.")
+    ] = None,
+    idle_for: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DURATION", help="The consumer groups without members whose last commit is this old, such as 30d."
+        ),
+    ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="With --prefix or --idle-for: delete without asking.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
     """Delete groups that have no members, along with their offsets and any retry logs without pending records.
 
-    If a group's retry log or dead-letter topic is not deleted, the command says why.
+    A deleted group that returns reads everything again. If a group's retry log or dead-letter topic is not deleted,
+    the command says why. With --prefix or --idle-for, it lists the groups and asks first.
 
-    Example: ottla groups delete billing
+    Example: ottla groups delete --prefix test- --idle-for 30d
     """
     from ottla.client.admin import Admin
     from ottla.client.errors import BrokerError
 
-    require_groups(group, all_groups)
+    if prefix is None and idle_for is None:
+        require_groups(group, all_groups)
+    elif group:
+        raise typer.BadParameter("name the groups, or select them with --prefix and --idle-for, but not both")
+    elif not (group := confirmed_groups(bootstrap, prefix, idle_for, yes=yes)):
+        common.report(json, [], "no group matches")
+        return
     kept_topics: dict[str, dict[str, str]] = {}
 
     async def work() -> list[tuple[str, str]]:
         results = []
         async with Admin(bootstrap) as admin:
-            for name in await names(admin, group):
-                try:
-                    kept_topics[name] = await admin.delete_group(name)
-                except BrokerError as error:
-                    results.append((name, str(error)))
-                else:
-                    results.append((name, ""))
+            selected = await names(admin, group)
+            with common.progress_bar("deleting", len(selected)) as progress:
+                for name in selected:
+                    try:
+                        kept_topics[name] = await admin.delete_group(name)
+                    except BrokerError as error:
+                        results.append((name, str(error)))
+                    else:
+                        results.append((name, ""))
+                    progress(1)
         return results
 
     common.report_each(common.ask(work()), "deleted", json=json, kept_topics=kept_topics)

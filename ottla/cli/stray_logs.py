@@ -7,8 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
-from ottla.cli.topic_sizes import human
-from ottla.common.wording import counted, named_nodes
+from ottla.common.wording import counted, human_size, named_nodes
 
 if TYPE_CHECKING:
     from ottla.client.stray_logs import StrayLogCopy, StrayLogSurvey
@@ -45,7 +44,7 @@ def list_(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.J
                 copy.node_id,
                 "truncated" if copy.log.truncated else "whole",
                 copy.log.log_end_offset - copy.log.log_start_offset,
-                human(copy.log.size_bytes),
+                human_size(copy.log.size_bytes),
                 copy.log.error or None,
             ]
             for copy in survey.copies

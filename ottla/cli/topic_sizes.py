@@ -7,9 +7,7 @@ import msgspec
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
-from ottla.common.wording import named_nodes
-
-UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+from ottla.common.wording import human_size, named_nodes
 
 
 class TopicSize(msgspec.Struct):
@@ -74,7 +72,13 @@ def _size(topic: Any, logs: Iterable[Any], silent: Sequence[int]) -> TopicSize:
 def table(sizes: Iterable[TopicSize]) -> tuple[list[str], list[list[object]]]:
     """Return the headings and rows."""
     return ["TOPIC", "PARTITIONS", "REPLICAS", "RECORDS", "SIZE"], [
-        [size.topic, size.partitions, size.replicas, size.records, None if size.bytes is None else human(size.bytes)]
+        [
+            size.topic,
+            size.partitions,
+            size.replicas,
+            size.records,
+            None if size.bytes is None else human_size(size.bytes),
+        ]
         for size in sizes
     ]
 
@@ -109,11 +113,3 @@ async def partition_storage(bootstrap: str, topics: Sequence[Any]) -> StorageByP
                 if log.leads:
                     storage[log.topic, log.partition] = msgspec.convert(log, PartitionStorage, from_attributes=True)
     return storage
-
-
-def human(size: int) -> str:
-    """Format a size: 1536 is "1.5 KiB"."""
-    value, unit = float(size), 0
-    while value >= 1024 and unit < len(UNITS) - 1:
-        value, unit = value / 1024, unit + 1
-    return f"{value:.1f} {UNITS[unit]}" if unit else f"{size} {UNITS[0]}"

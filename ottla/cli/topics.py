@@ -8,8 +8,9 @@ from ottla.cli import common
 from ottla.cli.completion import Topic, topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.terminal import echo
-from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, human, partition_storage, table, topic_sizes
-from ottla.common.wording import counted
+from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, partition_storage, table, topic_sizes
+from ottla.common.disk_space import retention_command
+from ottla.common.wording import counted, human_size
 
 KEYS_MOVE = (
     "Adding partitions maps many keys to a different partition. Existing records are not moved, so consumers may get "
@@ -84,6 +85,8 @@ def create(
         echo(f"{topic} already exists")
     else:
         echo(_created_text(topic, created))
+        if created.keeps_everything:
+            echo(f"It keeps all records until you set a retention, as with {retention_command(topic)}.", err=True)
 
 
 def _created_text(topic: str, created: Any) -> str:
@@ -99,6 +102,7 @@ def _created(created: Any) -> dict[str, Any]:
         "topic_id": created.topic_id,
         "partitions": created.partitions,
         "replication_factor": created.replication_factor,
+        "keeps_everything": created.keeps_everything,
     }
 
 
@@ -209,7 +213,7 @@ def _print_topics(shown: list[tuple[Any, list[Any]]], storage: StorageByPartitio
 
 
 def _sizes(stored: PartitionStorage | None) -> tuple[str, str]:
-    return (human(stored.size_bytes), human(stored.remote_bytes)) if stored else ("-", "-")
+    return (human_size(stored.size_bytes), human_size(stored.remote_bytes)) if stored else ("-", "-")
 
 
 @app.command()

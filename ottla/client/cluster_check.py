@@ -12,6 +12,7 @@ from ottla.client.errors import BrokerError
 from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
 from ottla.client.producer import Producer
 from ottla.client.repair import damage_in, describe_log_dirs
+from ottla.client.retention_check import disk_warnings, group_warnings
 from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
 from ottla.common.wording import counted, named_nodes
 from ottla.common.writable import is_writable
@@ -89,14 +90,14 @@ class _CheckAttempt:
                 problems.append(f"{len(cluster.brokers)} of {self._nodes} nodes have joined")
             partitions = sum(len(topic.partitions) for topic in topics)
             self.waits_for = "the state of the nodes' logs"
-            responses, silent = await describe_log_dirs(admin)
+            responses, silent = await describe_log_dirs(admin, with_replicas=True)
             # A fenced node is named already.
             fenced = {broker.node_id for broker in cluster.brokers if broker.fenced}
             damage = damage_in(responses, [node_id for node_id in silent if node_id not in fenced]).problems()
             problems += damage[:DAMAGE_MAX]
             if len(damage) > DAMAGE_MAX:
                 problems.append(f"{counted(len(damage) - DAMAGE_MAX, 'more finding')} about damage")
-            warnings = _stray_logs(stray_logs_in(responses))
+            warnings = [*_stray_logs(stray_logs_in(responses)), *disk_warnings(responses)]
             if any(topic.uses_object_store for topic in topics):
                 self.waits_for = "the state of the backup"
                 if (backup := await admin.backup_status()).loss_count:
@@ -107,6 +108,8 @@ class _CheckAttempt:
             warnings += [f"new share groups or their partitions are refused, as {reason}" for reason in limits]
             if problems:
                 return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)
+            self.waits_for = "the offsets of the groups"
+            warnings += await group_warnings(admin, responses)
             if TOPIC not in {topic.name for topic in topics}:
                 self.waits_for = f"the topic {TOPIC}"
                 await _create_topic(admin)

@@ -56,14 +56,16 @@ def _being_repaired(node_id: int, damaged: pb.DamagedRange) -> str:
     return f"{damaged.topic}-{damaged.partition} on node {node_id} is damaged{label}, and is {state}"
 
 
-async def describe_log_dirs(admin: Admin) -> tuple[list[pb.DescribeLogDirsResponse], list[int]]:
-    """Return the responses of all serving nodes without their replicas, and the ids of the other nodes. Both sorted."""
+async def describe_log_dirs(
+    admin: Admin, *, with_replicas: bool = False
+) -> tuple[list[pb.DescribeLogDirsResponse], list[int]]:
+    """Return the responses of all serving nodes, and the ids of the other nodes. Both are sorted."""
     responses, silent = list[pb.DescribeLogDirsResponse](), list[int]()
 
     async def ask(node_id: int) -> None:
         try:
             # No topic has an empty name.
-            responses.append(await admin.log_dir(node_id, [""]))
+            responses.append(await admin.log_dir(node_id, [] if with_replicas else [""]))
         except OttlaError:
             silent.append(node_id)
 

@@ -102,7 +102,8 @@ def _topic_values(name: str, topic: DescribedTopic) -> tuple[dict[str, str], lis
 def _is_worth_keeping(key: str, inherited: str) -> bool:
     if key == MIN_ISR:
         return int(inherited) > USUAL_MIN_ISR
-    return key in RECORD_KEYS and inherited != TOPIC_KEYS[key].default_text
+    # The target's default retention may be Ottla's or Kafka's.
+    return key == "retention.ms" or (key in RECORD_KEYS and inherited != TOPIC_KEYS[key].default_text)
 
 
 def _weaker_defaults(topic: DescribedTopic) -> Iterator[str]:

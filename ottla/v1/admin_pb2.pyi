@@ -720,11 +720,14 @@ class CreatedTopic(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
+    KEEPS_EVERYTHING_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.str
     """Empty with an error."""
     partitions: _builtins.int
     replication_factor: _builtins.int
+    keeps_everything: _builtins.bool
+    """It has no retention and is not compacted, so it grows until somebody limits it. Not set with validate_only."""
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
     def __init__(
@@ -735,10 +738,11 @@ class CreatedTopic(_message.Message):
         error: _common_pb2.Error | None = ...,
         partitions: _builtins.int = ...,
         replication_factor: _builtins.int = ...,
+        keeps_everything: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "keeps_everything", b"keeps_everything", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1826,6 +1830,7 @@ class ReplicaLog(_message.Message):
     REMOTE_BYTES_FIELD_NUMBER: _builtins.int
     UPLOADED_OFFSET_FIELD_NUMBER: _builtins.int
     OBSTACLE_FIELD_NUMBER: _builtins.int
+    GROWS_WITHOUT_LIMIT_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     size_bytes: _builtins.int
@@ -1842,6 +1847,8 @@ class ReplicaLog(_message.Message):
     """Where the next upload begins."""
     obstacle: _builtins.str
     """From the leader: why it does not upload or free its disk. The details need ALTER on the cluster."""
+    grows_without_limit: _builtins.bool
+    """It fills the disk for lack of a retention."""
     def __init__(
         self,
         *,
@@ -1856,10 +1863,11 @@ class ReplicaLog(_message.Message):
         remote_bytes: _builtins.int = ...,
         uploaded_offset: _builtins.int = ...,
         obstacle: _builtins.str = ...,
+        grows_without_limit: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["leads", b"leads", "local_start_offset", b"local_start_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "obstacle", b"obstacle", "offset_lag", b"offset_lag", "partition", b"partition", "remote_bytes", b"remote_bytes", "size_bytes", b"size_bytes", "topic", b"topic", "uploaded_offset", b"uploaded_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["grows_without_limit", b"grows_without_limit", "leads", b"leads", "local_start_offset", b"local_start_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "obstacle", b"obstacle", "offset_lag", b"offset_lag", "partition", b"partition", "remote_bytes", b"remote_bytes", "size_bytes", b"size_bytes", "topic", b"topic", "uploaded_offset", b"uploaded_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

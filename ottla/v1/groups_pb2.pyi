@@ -730,6 +730,8 @@ class ListedGroup(_message.Message):
     PROTOCOL_TYPE_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
     TYPE_FIELD_NUMBER: _builtins.int
+    OFFSET_COUNT_FIELD_NUMBER: _builtins.int
+    IDLE_SINCE_MS_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     protocol_type: _builtins.str
     state: _builtins.str
@@ -738,6 +740,12 @@ class ListedGroup(_message.Message):
     """
     type: _builtins.str
     """"classic", "consumer" or "share"."""
+    offset_count: _builtins.int
+    """The number of its committed offsets. A share group has none."""
+    idle_since_ms: _builtins.int
+    """Set in a consumer group that has offsets and no members: the time of its last commit, or when the last member of a
+    classic group left if that is later. In milliseconds since the Unix epoch.
+    """
     def __init__(
         self,
         *,
@@ -745,12 +753,16 @@ class ListedGroup(_message.Message):
         protocol_type: _builtins.str = ...,
         state: _builtins.str = ...,
         type: _builtins.str = ...,
+        offset_count: _builtins.int = ...,
+        idle_since_ms: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_idle_since_ms", b"_idle_since_ms", "idle_since_ms", b"idle_since_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "protocol_type", b"protocol_type", "state", b"state", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_idle_since_ms", b"_idle_since_ms", "group_id", b"group_id", "idle_since_ms", b"idle_since_ms", "offset_count", b"offset_count", "protocol_type", b"protocol_type", "state", b"state", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__idle_since_ms: _TypeAlias = _typing.Literal["idle_since_ms"]  # noqa: Y015
+    _WhichOneofArgType__idle_since_ms: _TypeAlias = _typing.Literal["_idle_since_ms", b"_idle_since_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__idle_since_ms) -> _WhichOneofReturnType__idle_since_ms | None: ...
 
 Global___ListedGroup: _TypeAlias = ListedGroup  # noqa: Y015
 

@@ -128,3 +128,26 @@ tests:
           - exp_labels: {severity: warning, group: g}
             exp_annotations:
               summary: "Group g is 1h 0m 0s behind: `ottla groups describe g` says why"
+
+  - interval: 1m
+    name: a disk that the logs fill, and one that other files fill as much
+    input_series:
+      - {series: 'ottla_disk_free_bytes{instance="a"}', values: "2000x30"}
+      - {series: 'ottla_disk_size_bytes{instance="a"}', values: "10000x30"}
+      - {series: 'ottla_disk_logs_bytes{instance="a"}', values: "8000x30"}
+      - {series: 'ottla_topic_without_retention_bytes{instance="a",topic="orders"}', values: "1024x30"}
+      - {series: 'ottla_topic_without_retention_bytes{instance="a",topic="clicks"}', values: "6144x30"}
+      - {series: 'ottla_disk_free_bytes{instance="b"}', values: "2000x30"}
+      - {series: 'ottla_disk_size_bytes{instance="b"}', values: "10000x30"}
+      - {series: 'ottla_disk_logs_bytes{instance="b"}', values: "100x30"}
+      - {series: 'ottla_topic_without_retention_bytes{instance="b",topic="other"}', values: "100x30"}
+    alert_rule_test:
+      - alertname: OttlaDiskFillsUp
+        eval_time: 29m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "a has 20% of its disk space left"
+              description: >-
+                The largest topics without a retention: clicks (6kiB) orders (1kiB).
+                `ottla topics alter clicks --config retention.ms=604800000` deletes records after seven days.

@@ -43,6 +43,8 @@ class TopicState(Struct, frozen=True, array_like=True, gc=False):
     rates: TrafficRates = TrafficRates()
     dead_letters: int | None = None
     """How many dead letters wait, if the node has counted them."""
+    grows_without_limit: bool = False
+    """Whether it fills the node's disk for lack of a retention."""
 
 
 class FollowerLag(Struct):

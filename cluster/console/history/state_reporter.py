@@ -16,6 +16,7 @@ from ottla.cluster.console.history.observed_node import ObservedNode
 from ottla.cluster.console.history.sampler import NODE, TRAFFIC, NodeColumn, NodeSampler, TopicColumn, read_traffic
 from ottla.cluster.console.history.series import SeriesKey
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.failover.log_settings import grows_without_limit
 from ottla.cluster.metrics.process import ProcessFacts, process_facts
 from ottla.cluster.metrics.reports import offset_in
 from ottla.cluster.replication.partition import Partition
@@ -66,7 +67,8 @@ class StateReporter:
                 partition.identity.partition: self._replica(partition, before, followers)
                 async for partition in in_slices(partitions, 40)
             }
-            topics[topic] = TopicState(replicas, self._rates(topic), dead_letters.get(topic))
+            grows = bool(partitions) and grows_without_limit(topic, partitions[0].log.config)
+            topics[topic] = TopicState(replicas, self._rates(topic), dead_letters.get(topic), grows)
             logs_bytes += sum(replica.size_bytes for replica in replicas.values())
         status, step_s = await self._status(logs_bytes, lost_logs), self._sampler.store.coarsest_step_s
         return NodeState(

@@ -112,7 +112,12 @@ class OverviewViews:
         if not facts.no_lease:
             problems += [silent_node_problem(node_id) for node_id in state.missing_nodes if node_id not in facts.fenced]
         for node_id, report in state.nodes.items():
-            problems += node_problems(node_id, report.status, state.at_ms, facts.replaceable)
+            without_retention = {
+                name: sum(replica.size_bytes for replica in topic.replicas.values())
+                async for name, topic in in_slices(report.topics.items())
+                if topic.grows_without_limit and rights.sees_topic(name)
+            }
+            problems += node_problems(node_id, report.status, state.at_ms, facts.replaceable, without_retention)
         async for group in in_slices(await self._groups(state, rights), 20):
             problems += group_problems(group)
         return most_serious_first(problems)

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from ottla.cluster.console.history.messages import NodeVitals
 from ottla.cluster.console.views.group_responses import GroupSummary
+from ottla.common.disk_space import is_filling_up, space_advice
 from ottla.common.hosts import Hosts
 from ottla.common.wording import counted
 from ottla.kraft.metadata.degradation import Degradation, Reason
@@ -16,7 +17,6 @@ from ottla.kraft.metadata.degradation import Degradation, Reason
 HealthLevel = Literal["ok", "warning", "critical"]
 ProblemLevel = Literal["notice", "warning", "critical"]
 
-DISK_FREE_MIN = 0.1
 OPEN_FILES_MAX = 0.8
 CERTIFICATE_DAYS_MIN = 30
 LAG_MAX_S = 600
@@ -180,9 +180,13 @@ def silent_node_problem(node_id: int) -> Problem:
 
 
 def node_problems(
-    node_id: int, status: NodeVitals, now_ms: int, replaceable: Collection[int] = ()
+    node_id: int,
+    status: NodeVitals,
+    now_ms: int,
+    replaceable: Collection[int] = (),
+    without_retention: Mapping[str, int] = {},
 ) -> Iterator[Problem]:
-    """Yield the problems that only a node itself knows."""
+    """Yield the problems that only a node itself knows. without_retention: its bytes of each such topic."""
     node, page = f"Node {node_id}", "/brokers"
     if status.lost_logs:
         advice = f"Its log shows the disk error. Repair the disk, and restart it.{_move_advice(node_id, replaceable)}"
@@ -198,9 +202,10 @@ def node_problems(
             "shows them."
         )
         yield Problem("critical", text, advice, page)
-    if status.disk_free_bytes < DISK_FREE_MIN * status.disk_total_bytes:
-        text = f"{node} has {status.disk_free_bytes / status.disk_total_bytes:.0%} of its disk space left."
-        yield Problem("warning", text, "Enlarge the volume, or shorten the retention of large topics.", "/topics")
+    free_bytes, total_bytes = status.disk_free_bytes, status.disk_total_bytes
+    if is_filling_up(free_bytes=free_bytes, total_bytes=total_bytes, logs_bytes=status.logs_bytes):
+        text = f"{node} has {free_bytes / total_bytes:.0%} of its disk space left."
+        yield Problem("warning", text, space_advice(without_retention), "/topics")
     if status.open_files > OPEN_FILES_MAX * status.open_files_max > 0:
         text = f"{node} has opened {status.open_files:,} of at most {status.open_files_max:,} files."
         yield Problem("warning", text, "Raise its limit (`ulimit -n`), and restart it.", page)

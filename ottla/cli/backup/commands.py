@@ -9,9 +9,8 @@ from ottla.cli import common
 from ottla.cli.backup import output
 from ottla.cli.terminal import as_line, echo
 from ottla.cli.times import time_ms
-from ottla.cli.topic_sizes import human
 from ottla.common.clock import real_time
-from ottla.common.wording import counted
+from ottla.common.wording import counted, human_size
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -80,10 +79,10 @@ def _status_lines(status: pb.DescribeBackupResponse) -> Iterator[str]:
         yield f"Last restore point: {last} (one every {status.interval_ms / 1000:g} s)"
         age_s = max(real_time.time() - status.listed_ms / 1000, 0)
         yield f"Last listing of the store: {f'{age_s:.0f} s ago' if status.listed_ms else 'none yet'}"
-        yield f"Uploaded records: {human(status.remote_bytes)}"
+        yield f"Uploaded records: {human_size(status.remote_bytes)}"
     if status.downloading_partitions:
         yield f"Restored partitions that are not available yet: {status.downloading_partitions}"
-        yield f"Left to download: {human(status.download_bytes)}"
+        yield f"Left to download: {human_size(status.download_bytes)}"
     if status.depends_on_source:
         yield output.dependence_text(status)
 
@@ -121,7 +120,7 @@ def list_(
                 point.cluster_id,
                 point.topics,
                 point.partitions,
-                human(point.size_bytes),
+                human_size(point.size_bytes),
                 output.point_state(point),
             )
             for point in reply.restore_points

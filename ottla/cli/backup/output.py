@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from ottla.cli import common
 from ottla.cli.terminal import as_line, echo
-from ottla.cli.topic_sizes import human
 from ottla.client.errors import NoBrokerError
-from ottla.common.wording import counted
+from ottla.common.wording import counted, human_size
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -35,7 +34,7 @@ def point_text(point: pb.RestorePoint) -> str:
     kind = f"{point_state(point)} restore point".removeprefix("complete ")
     return (
         f"{kind} {exact_time(point.time_ms)} ({counted(point.topics, 'topic')}, "
-        f"{counted(point.partitions, 'partition')}, {human(point.size_bytes)})"
+        f"{counted(point.partitions, 'partition')}, {human_size(point.size_bytes)})"
     )
 
 
@@ -63,7 +62,8 @@ def loss_json(loss: pb.RemoteLoss) -> dict[str, Any]:
 def print_topics(points: Sequence[pb.RestorePoint]) -> None:
     """Show the topics that had one name."""
     rows = [
-        (point.topic_id, exact_time(point.time_ms), human(point.size_bytes), point_state(point)) for point in points
+        (point.topic_id, exact_time(point.time_ms), human_size(point.size_bytes), point_state(point))
+        for point in points
     ]
     common.print_lines(["TOPIC ID", "LAST RESTORE POINT", "SIZE", "STATE"], rows)
 
@@ -74,7 +74,7 @@ def dependence_text(status: pb.DescribeBackupResponse) -> str:
         return "The cluster no longer depends on the source."
     source = ", ".join(status.sources) or "the source"
     remedy = "" if status.enabled else " To copy tiered topics, set remote.storage.url."
-    return f"The cluster still needs {source}: {human(status.source_bytes)} are left to copy.{remedy}"
+    return f"The cluster still needs {source}: {human_size(status.source_bytes)} are left to copy.{remedy}"
 
 
 async def follow_restore(admin: "Admin", *, json: bool) -> pb.DescribeBackupResponse:

@@ -132,6 +132,15 @@ def test_problems_of_a_node(status: NodeVitals, expected: list[tuple[str, str]])
     assert texts(node_problems(1, status, NOW_MS)) == expected
 
 
+def test_a_disk_that_the_logs_fill_is_reported_early_with_the_largest_topics_without_a_retention() -> None:
+    status = NodeVitals(disk_free_bytes=24 << 20, disk_total_bytes=100 << 20, logs_bytes=75 << 20)
+    sizes = {"a": 1 << 20, "clicks": 50 << 20, "orders": 20 << 20, "b": 2 << 20}
+    (problem,) = node_problems(1, status, NOW_MS, without_retention=sizes)
+    assert problem.text == "Node 1 has 24% of its disk space left."
+    assert "clicks (50.0 MiB), orders (20.0 MiB) and b (2.0 MiB) only grow" in problem.advice
+    assert "`ottla topics alter clicks --config retention.ms=604800000`" in problem.advice
+
+
 def test_a_group_before_a_last_marker_has_no_lag_and_is_not_stuck_when_a_record_arrives() -> None:
     idle, woken = (summary((11, end), (10, 10), record=NextRecord(11)) for end in (11, 12))
     assert (idle.lag, idle.lag_s, idle.stuck, woken.lag, woken.stuck) == (0, 0, False, 2, False)

@@ -60,7 +60,7 @@ def test_the_cluster_id_can_be_chosen() -> None:
 def test_the_first_controller_writes_its_cluster_wide_settings_to_the_log() -> None:
     told = {"min.insync.replicas": "2", "default.replication.factor": "3"}
     lab = Lab(0, static={**told, "log.retention.ms": "5"})
-    assert lab.image.config(CLUSTER) == told
+    assert lab.image.config(CLUSTER) == told | {"cluster.defaults": "ottla"}
     with pytest.raises(InvalidConfigError):
         Lab(0, static={"min.insync.replicas": "none"})
 

@@ -32,6 +32,8 @@ TRANSACTIONS = "tests/ottla/cli/test_transactions.py::test_every_command_does_wh
 TOPIC_FILES = "tests/ottla/cli/test_topic_files.py::test_the_commands_of_the_page_work"
 REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_next_command"
 
+RETENTION = "tests/ottla/cli/test_retention.py::test_the_commands_say_what_is_kept_and_change_it"
+
 STATES = "tests/ottla/cli/test_recommended_states.py"
 MISSING_TOPIC = f"{STATES}::test_a_missing_topic_can_be_created"
 TABLE_TOPIC = f"{STATES}::test_a_topic_can_be_made_fit_for_a_table"
@@ -47,6 +49,10 @@ COMMANDS = {
     "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2": Recommended(
         "ottla cluster configs --set default.replication.factor=3 --set min.insync.replicas=2",
         f"{STATES}::test_commands_recommended_for_a_grown_cluster_work",
+    ),
+    "ottla cluster configs": Recommended("ottla cluster configs"),
+    "ottla cluster configs --set cluster.defaults=ottla": Recommended(
+        "ottla cluster configs --set cluster.defaults=ottla", RETENTION
     ),
     "ottla cluster configs --set {}={}": Recommended(
         "ottla cluster configs --set num.partitions=7", f"{STATES}::test_an_ignored_setting_can_be_given_to_the_cluster"
@@ -95,6 +101,10 @@ COMMANDS = {
         "ottla topics alter seats --config delete.retention.ms=86400000", TABLE_TOPIC
     ),
     "ottla consume {}": Recommended("ottla consume orders"),
+    "ottla topics alter {} --config retention.ms=604800000": Recommended(
+        "ottla topics alter orders --config retention.ms=604800000", RETENTION
+    ),
+    "ottla topics list --long": Recommended("ottla topics list --long"),
     "ottla topics list": Recommended("ottla topics list"),
     "ottla topics alter {} --partitions {}": Recommended(
         "ottla topics alter orders --partitions 3",
@@ -128,6 +138,7 @@ COMMANDS = {
     "ottla topics reassignments": Recommended("ottla topics reassignments"),
     # Groups, their retries and their dead letters.
     "ottla groups describe {}": Recommended("ottla groups describe billing"),
+    "ottla groups delete --idle-for 30d": Recommended("ottla groups delete --idle-for 30d"),
     "ottla groups list": Recommended("ottla groups list"),
     "ottla groups delete-offsets {} {}": Recommended(
         "ottla groups delete-offsets billing --topic gone --topic lost",

@@ -42,7 +42,8 @@ def test_notes_name_what_the_file_lacks() -> None:
         hidden_topics=["secret"],
     )
     file, notes = export(cluster)
-    assert file.topics == {"a": SHAPE | {"max.message.bytes": str(2**31 - 1)}, "b": SHAPE}
+    weekly = SHAPE | {"retention.ms": "604800000"}
+    assert file.topics == {"a": weekly | {"max.message.bytes": str(2**31 - 1)}, "b": weekly}
     for note, words in zip(
         notes,
         (

@@ -372,10 +372,13 @@ async def test_a_restored_topic_that_becomes_compacted_keeps_its_tombstones() ->
             assert {record.key: record.value for record in records} == {b"a": None, b"k": b"81"}
 
 
-async def test_a_client_that_replaces_all_broker_settings_leaves_the_backup_on() -> None:
+async def test_a_client_that_replaces_all_broker_settings_leaves_the_backup_on_and_expiry_off() -> None:
     async with backed_up_cluster() as cluster:
         change = KafkaConfigs(cluster.broker.admin, 1, {}, TrafficCounters())._replacing_change((), CLUSTER)
-        assert cluster.broker.image.cluster_config.keys() - set(change.unset) == {"remote.storage.url"}
+        assert cluster.broker.image.cluster_config.keys() - set(change.unset) == {
+            "remote.storage.url",
+            "cluster.defaults",
+        }
 
 
 async def test_a_coordinator_that_has_lost_its_disk_needs_no_store_and_reuses_no_offset() -> None:

@@ -138,6 +138,7 @@ async def share_cluster(
     configs: Mapping[str, str] | None = None,
     stores: SimObjectStores | None = None,
     state_partitions: int = 3,
+    defaults: str = "kafka",
     **settings: Any,
 ) -> AsyncIterator[ShareCluster]:
     """Start three nodes. With `stores` they have backups, and with 0 partitions they have no topic."""
@@ -147,6 +148,7 @@ async def share_cluster(
         cluster.static |= {"remote.storage.url": URL}
     cluster.channels, cluster.connections = SimChannels(cluster), []
     cluster.static |= {
+        "cluster.defaults": defaults,
         "min.insync.replicas": "2",
         "offsets.topic.num.partitions": "1",
         "transaction.state.log.num.partitions": "1",

@@ -120,6 +120,17 @@ async def test_read_committed_waits_for_open_transactions_and_skips_aborted_ones
         assert await cluster.offsets() == {0: (5, 0)}
 
 
+async def test_with_ottlas_defaults_a_new_group_gets_the_waiting_jobs_except_aborted_ones() -> None:
+    async with share_cluster(defaults="ottla") as cluster:
+        await cluster.produce(1)
+        producer = await RawProducer(cluster, is_v2=True).init()
+        await producer.send("aborted")
+        await cluster.produce(1)
+        await producer.end(commit=False)
+        consumer = await RawShareConsumer(cluster).join()
+        assert await consumer.drain() == {0: 1, 2: 1}
+
+
 async def test_q8_compaction_neither_stops_a_group_nor_repeats_records() -> None:
     async with share_cluster(configs=COMPACTED) as cluster:
         consumer = await RawShareConsumer(cluster).join()

@@ -12,6 +12,7 @@ from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY
 from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS
 from ottla.kraft.metadata.effective_config import broker_resource, broker_value
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, Refusal
@@ -109,8 +110,8 @@ class KafkaConfigs:
         values = {config.name: config.value for config in configs if config.value is not None}
         if len(values) < len(configs):
             raise InvalidRequestError(f"a key of {resource.name} is null or occurs twice: leave a key out to unset it")
-        # Kafka's clients do not know these keys, and must not turn the backup off by omitting them.
-        current = [key for key in self._admin.image.config(resource) if key not in BACKUP_KEYS]
+        # Kafka's clients do not know these keys, and must not turn the backup off or expiry on by omitting them.
+        current = [key for key in self._admin.image.config(resource) if key not in {*BACKUP_KEYS, DEFAULTS_KEY}]
         return ConfigChange(resource=resource, set=values, unset=tuple(key for key in current if key not in values))
 
     async def alter_incrementally(

@@ -1,5 +1,6 @@
 """Group administration over the Kafka protocol: finds, describes, lists and deletes groups."""
 
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.errors import GroupIdNotFoundError
 from ottla.cluster.groups.kind import GroupView
@@ -109,21 +110,24 @@ class KafkaGroupAdmin:
     async def list_all(self, _client: Client, request: ListGroupsRequest) -> ListGroupsResponse:
         """Answer ListGroups with the groups that this broker coordinates."""
         try:
-            groups = self._groups.list_all()
+            groups = await self._groups.list_all()
         except OttlaError as error:
             return ListGroupsResponse(error_code=error.code)
         states = {state.lower() for state in request.states_filter}
         types = {group_type.lower() for group_type in request.types_filter}
         return ListGroupsResponse(
             groups=tuple(
-                ListedGroup(
-                    group_id=group.group_id,
-                    protocol_type=group.protocol_type,
-                    group_state=group.state,
-                    group_type=group.group_type,
-                )
-                for group in groups
-                if (not states or group.state.lower() in states) and (not types or group.group_type.lower() in types)
+                [
+                    ListedGroup(
+                        group_id=group.group_id,
+                        protocol_type=group.protocol_type,
+                        group_state=group.state,
+                        group_type=group.group_type,
+                    )
+                    async for group in in_slices(groups)
+                    if (not states or group.state.lower() in states)
+                    and (not types or group.group_type.lower() in types)
+                ]
             )
         )
 

@@ -161,7 +161,7 @@ def test_admins_can_list_and_describe_groups() -> None:
     assert (view.state, view.epoch, view.assignment_epoch, view.assignor) == ("Stable", 1, 1, "range")
     ((member, target),) = view.members
     assert (member.member_id, member.assigned, target) == ("m1", all_of(t=3), all_of(t=3))
-    (seen,) = listed(harness.coordinator)
+    (seen,) = (listed(harness.coordinator, group_id) for group_id in harness.coordinator.group_ids())
     assert (seen.group_type, seen.state, seen.protocol_type) == ("consumer", "Stable", "consumer")
     assert described(harness.coordinator, G).group_type == "consumer"
     assert describe_consumer_group(Harness().coordinator, G, "uniform") is None
@@ -172,7 +172,7 @@ def test_uncommitted_state_is_not_visible() -> None:
     harness.join("m1")
     harness.hold = True
     harness.send(heartbeat("m1", -1))
-    (seen,) = listed(harness.coordinator)
+    (seen,) = (listed(harness.coordinator, group_id) for group_id in harness.coordinator.group_ids())
     assert seen.state == "Stable"
 
 

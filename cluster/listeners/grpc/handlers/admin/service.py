@@ -8,6 +8,7 @@ from uuid import UUID
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.failover.log_settings import grows_without_limit
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.handlers import metadata as grpc_metadata
@@ -156,7 +157,17 @@ class GrpcAdmin:
             topics=tuple(await map_in_pieces(request.topics, _new_topic)), validate_only=request.validate_only
         )
         reply = await self._change(change, replies.TopicsCreated, call)
-        return pb.CreateTopicsResponse(topics=await map_in_pieces(reply.topics, _created))
+        return pb.CreateTopicsResponse(topics=await map_in_pieces(reply.topics, self._created))
+
+    def _created(self, topic: replies.CreatedTopic) -> pb.CreatedTopic:
+        return pb.CreatedTopic(
+            name=topic.name,
+            topic_id="" if topic.refusal is not None else str(topic.topic_id),
+            error=of_refusal(topic.refusal),
+            partitions=topic.partitions,
+            replication_factor=topic.replication_factor,
+            keeps_everything=topic.refusal is None and self._admin.keeps_everything(topic.name),
+        )
 
     async def DeleteTopics(self, request: pb.DeleteTopicsRequest, call: Call) -> pb.DeleteTopicsResponse:
         """Delete topics, each with its own result."""
@@ -706,16 +717,6 @@ def _assigned(assignment: pb.ReplicaAssignment) -> tuple[int, ...]:
     return tuple(assignment.broker_ids)
 
 
-def _created(topic: replies.CreatedTopic) -> pb.CreatedTopic:
-    return pb.CreatedTopic(
-        name=topic.name,
-        topic_id="" if topic.refusal is not None else str(topic.topic_id),
-        error=of_refusal(topic.refusal),
-        partitions=topic.partitions,
-        replication_factor=topic.replication_factor,
-    )
-
-
 def _deleted(topic: replies.DeletedTopic) -> pb.DeletedTopic:
     return pb.DeletedTopic(name=topic.name, error=of_refusal(topic.refusal))
 
@@ -750,6 +751,7 @@ def _replica_log(partition: Partition, obstacle: str) -> pb.ReplicaLog:
         remote_bytes=partition.remote.size_bytes,
         uploaded_offset=partition.uploaded_offset,
         obstacle=obstacle,
+        grows_without_limit=grows_without_limit(partition.topic, partition.log.config),
     )
 
 

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Iterable
 from typing import Any, Protocol
 
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.groups.errors import GroupIdNotFoundError
@@ -208,20 +209,23 @@ class GrpcGroups:
     async def ListGroups(self, request: pb.ListGroupsRequest, _call: Call) -> pb.ListGroupsResponse:
         """List the groups that this node coordinates, filtered by state and type."""
         try:
-            groups = self._groups.list_all()
+            groups = await self._groups.list_all()
         except OttlaError as error:
             return pb.ListGroupsResponse(error=to_proto(error))
         states = {state.lower() for state in request.states}
         types = {group_type.lower() for group_type in request.types}
-        return pb.ListGroupsResponse(
-            groups=[
-                pb.ListedGroup(
-                    group_id=group.group_id, protocol_type=group.protocol_type, state=group.state, type=group.group_type
+        response = pb.ListGroupsResponse()
+        async for group in in_slices(groups):
+            if (not states or group.state.lower() in states) and (not types or group.group_type.lower() in types):
+                response.groups.add(
+                    group_id=group.group_id,
+                    protocol_type=group.protocol_type,
+                    state=group.state,
+                    type=group.group_type,
+                    offset_count=group.offset_count,
+                    idle_since_ms=group.idle_since_wall_ms,
                 )
-                for group in groups
-                if (not states or group.state.lower() in states) and (not types or group.group_type.lower() in types)
-            ]
-        )
+        return response
 
     async def DescribeGroups(self, request: pb.DescribeGroupsRequest, call: Call) -> pb.DescribeGroupsResponse:
         """Describe groups with their members and assignments."""
