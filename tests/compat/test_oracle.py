@@ -11,9 +11,9 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.differences import DIFFERENCES
 from tests.compat.oracle import SCENARIOS, ask, recorded
-from tests.compat.settings import KAFKA_TIMEOUTS
+from tests.compat.settings import LIKE_KAFKA
 
-SETTINGS = {**KAFKA_TIMEOUTS, "group.initial.rebalance.delay.ms": "0"}
+SETTINGS = {**LIKE_KAFKA, "group.initial.rebalance.delay.ms": "0"}
 
 
 @pytest.fixture(scope="module")

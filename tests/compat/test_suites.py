@@ -17,7 +17,7 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.compat.settings import KAFKA_TIMEOUTS
+from tests.compat.settings import LIKE_KAFKA
 from tests.needs import TEST_TOOLS
 
 LIMIT_S = 45 * 60.0
@@ -28,7 +28,7 @@ REPEATS_MAX = 2
 SUITES = ("kcat", "kafka-python", "java-tools", "librdkafka")
 # The settings of the baselines.
 SETTINGS = {
-    **KAFKA_TIMEOUTS,
+    **LIKE_KAFKA,
     "num.partitions": "4",
     "auto.create.topics.enable": "true",
     "default.replication.factor": "3",

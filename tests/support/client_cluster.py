@@ -67,9 +67,11 @@ def _settled(target: Target) -> bool:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """A test may pass the value of `cluster.defaults` as an indirect parameter."""
+    settings = SETTINGS | {"cluster.defaults": getattr(request, "param", "ottla")}
     folder = tmp_path_factory.mktemp("clients") / "cluster"
-    made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()), settings=SETTINGS)
+    made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()), settings=settings)
     try:
         asyncio.run(made.up())
         yield Cluster(made)

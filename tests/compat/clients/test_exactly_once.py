@@ -25,7 +25,11 @@ from tests.support.timeouts import LIMIT_S
 
 __all__ = ["cluster"]
 
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("java")]
+pytestmark = [
+    pytest.mark.level("nightly"),
+    pytest.mark.needs("java"),
+    pytest.mark.parametrize("cluster", ["ottla", "kafka"], indirect=True),
+]
 
 PARTITIONS, WORDS = 2, 10
 WORKER = """

@@ -133,13 +133,14 @@ def until(what: str, condition: Callable[[], bool]) -> None:
 
 @pytest.fixture
 def sides(tmp_path: Path) -> Iterator[tuple[Side, Side]]:
-    """Two clusters: one with three nodes, and one with a single node."""
+    """Two clusters: three nodes with Ottla's defaults, and a single node with Kafka's."""
     made: list[LocalCluster] = []
     try:
-        for number in (3, 1):
+        for number, defaults in ((3, "ottla"), (1, "kafka")):
             port = free_base_port(number, random.Random())
             folder = tmp_path / f"cluster{number}"
-            made.append(LocalCluster.init(folder, nodes=number, base_port=port, settings=SETTINGS))
+            settings = SETTINGS | {"cluster.defaults": defaults}
+            made.append(LocalCluster.init(folder, nodes=number, base_port=port, settings=settings))
             asyncio.run(made[-1].up())
         yield Side(made[0]), Side(made[1])
     finally:

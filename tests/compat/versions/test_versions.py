@@ -8,7 +8,7 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.compat.settings import KAFKA_TIMEOUTS
+from tests.compat.settings import LIKE_KAFKA
 from tests.compat.versions.differences import DIFFERENCES, FAILS, KAFKA_FAILS
 from tests.compat.versions.sweep import SETTINGS, ask, by_name, cases, recorded
 
@@ -21,7 +21,7 @@ def test_every_advertised_version_was_recorded() -> None:
 @pytest.mark.level("nightly")
 def test_every_version_has_kafkas_outcome(tmp_path: Path) -> None:
     base_port = free_base_port(1, random.Random())
-    cluster = LocalCluster.init(tmp_path / "cluster", nodes=1, base_port=base_port, settings=SETTINGS | KAFKA_TIMEOUTS)
+    cluster = LocalCluster.init(tmp_path / "cluster", nodes=1, base_port=base_port, settings=SETTINGS | LIKE_KAFKA)
     try:
         asyncio.run(cluster.up())
         outcomes = ask(cluster.nodes[0].kafka)
