@@ -24,7 +24,9 @@ SIZES = {"100 B": 100, "1 KB": 1024, "10 KB": 10240}
 BATCHED = {"linger.ms": 5, "batch.size": 262144, "queue.buffering.max.messages": 0, "queue.buffering.max.kbytes": 32768}
 UNBATCHED = {"linger.ms": 0, "batch.num.messages": 1, "queue.buffering.max.messages": 1000}
 RETRY_QUICKLY = {"enable.idempotence": True, "retry.backoff.ms": 20, "retry.backoff.max.ms": 200}
-"""With librdkafka's defaults, a short failover would measure the client's backoff."""
+"""With librdkafka's defaults, its backoff is most of a short failover, and hides differences between brokers."""
+CLIENT_DEFAULTS = {"linger.ms": 5}
+"""Undoes the only setting in which a `SteadyProducer` differs from librdkafka's defaults, besides its time limit."""
 STEADY_RATE = 200
 CPU = "broker CPU s per million records"
 
@@ -155,15 +157,20 @@ def measure_round(cluster: ProcessCluster, seconds: float, generator: Path | Non
 
 def measure_failover(cluster: ProcessCluster) -> Figures:
     """Kill a partition's leader, and time the longest wait between two acknowledgements. Restarts the node."""
-    admin = AdminClient(cluster.client_settings)
-    topic = create_topic(admin, 1)
-    leader = admin.list_topics(topic, TIMEOUT_S).topics[topic].partitions[0].leader
-    return {"gap in acknowledgements after a kill of the leader, s": gap_after_kill(cluster, topic, leader)}
+    admin, figures = AdminClient(cluster.client_settings), {}
+    for client, settings in (("the client's defaults", CLIENT_DEFAULTS), ("short backoffs", RETRY_QUICKLY)):
+        topic = create_topic(admin, 1)
+        leader = admin.list_topics(topic, TIMEOUT_S).topics[topic].partitions[0].leader
+        name = f"gap in acknowledgements after a kill of the leader, {client}, s"
+        figures[name] = gap_after_kill(cluster, topic, leader, settings)
+    return figures
 
 
-def gap_after_kill(cluster: ProcessCluster, topic: str, node_id: int) -> float:
+def gap_after_kill(
+    cluster: ProcessCluster, topic: str, node_id: int, settings: dict[str, Any] = RETRY_QUICKLY
+) -> float:
     """Return the longest wait between two acknowledgements, in seconds, for a topic with one partition."""
-    admin, producer = AdminClient(cluster.client_settings), SteadyProducer(cluster, topic, RETRY_QUICKLY)
+    admin, producer = AdminClient(cluster.client_settings), SteadyProducer(cluster, topic, settings)
     producer.send_for(2)
     last_before_kill = len(producer.acks) - 1
     cluster.kill_node(node_id)
