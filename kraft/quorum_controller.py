@@ -223,6 +223,14 @@ class QuorumController:
         """Return whether this node is the active controller, and no other node can become it."""
         return self.active and list(self._voters()) == [self._node_id]
 
+    def unrivalled_until_ms(self) -> int | None:
+        """Return the earliest time at which a successor can be elected; None unless this node leads other voters."""
+        return self._driver.node.lease_end_ms if self.elected and set(self._voters()) != {self._node_id} else None
+
+    def _may_be_replaced(self) -> bool:
+        until_ms = self.unrivalled_until_ms()
+        return until_ms is not None and self._now_ms() >= until_ms
+
     def running_brokers(self) -> set[int]:
         """Return the brokers whose processes are known to run and are not stopping, even if they are still fenced."""
         brokers = self._metadata.image.brokers
@@ -248,6 +256,9 @@ class QuorumController:
                 compared = await self.compare_logs(request.partitions)
                 request = msgspec.structs.replace(request, compared=compared)
             elif isinstance(request, ReadIndex) and request.is_linearizable:
+                await self._driver.read()
+            elif isinstance(request, BrokerHeartbeat) and self._may_be_replaced():
+                # The answer renews a lease, which a successor may have ended while this process was paused.
                 await self._driver.read()
             return await self._handle(request)
         except NotLeaderError as error:

@@ -28,8 +28,8 @@ This must never happen:
 - A renewed lease lets a broker serve in roles that it has lost meanwhile. An answer counts only once this node has
   applied the metadata that the controller had committed by then (`ControllerClient.call`).
 - A former controller keeps the full lease that it has granted to itself. Its successor waits only briefly for it, so
-  `deposed` shortens that lease. One that was paused meanwhile renews it until Raft has noticed the loss of the
-  leadership, but can commit nothing.
+  `deposed` shortens that lease. One that was paused learns of its successor too late, so its lease also ends that
+  long after a successor may have been elected. From that election on, it renews no lease (`QuorumController.submit`).
 """
 
 import asyncio
@@ -94,6 +94,7 @@ class BrokerLease:
         heartbeat_interval_ms: int,
         session_timeout_ms: int,
         suspect_ms: int,
+        unrivalled_until_ms: Callable[[], int | None],
         is_only_voter: Callable[[], bool],
         has_damage: Callable[[], bool],
         measure: Callable[[], Measurements],
@@ -119,6 +120,9 @@ class BrokerLease:
         self._heartbeat_interval_s = heartbeat_interval_ms / 1000
         self._session_timeout_ms = session_timeout_ms
         self._suspect_ms = suspect_ms
+        self._unrivalled_until_ms = unrivalled_until_ms
+        self._replaceable_ms: int | None = None
+        """When a successor of this node's controller may be elected. None once another controller has answered."""
         self._confirmed_ms: int | None = None
         self._end_ms = -1
         self._deposed_ms: int | None = None
@@ -161,7 +165,11 @@ class BrokerLease:
         If this node was the controller itself, the lease ends before its successor can fence it. The lease of the only
         voter outlasts a stall of its process, unless it has asked to be fenced.
         """
-        if self._now_ms() <= self._end_ms:
+        now_ms = self._now_ms()
+        if now_ms > self._end_ms:
+            # The voters may have answered this node's controller meanwhile.
+            self._update_end()
+        if now_ms <= self._end_ms:
             return True
         return self._held and not self._wants_fence and self.is_only_voter()
 
@@ -302,6 +310,10 @@ class BrokerLease:
             self._end_ms = self._confirmed_ms + self._session_timeout_ms
         if self._deposed_ms is not None:
             self._end_ms = min(self._end_ms, self._deposed_ms + self._suspect_ms)
+        if (until_ms := self._unrivalled_until_ms()) is not None:
+            self._replaceable_ms = until_ms
+        if self._replaceable_ms is not None:
+            self._end_ms = min(self._end_ms, self._replaceable_ms + self._suspect_ms)
 
     def _fence_request_changed(self) -> None:
         self._fence_request_ms = self._now_ms()
@@ -463,8 +475,8 @@ class BrokerLease:
             log.info("lease renewed")
         # Counted from the time of the request: the controller's session begins no earlier.
         self._confirmed_ms = sent_ms
-        if self._deposed_ms is not None and sent_ms > self._deposed_ms:
-            self._deposed_ms = None
+        if self._deposed_ms is None or sent_ms > self._deposed_ms:
+            self._deposed_ms = self._replaceable_ms = None
         self._update_end()
         if not self._held:
             self._end_changed.set()

@@ -209,6 +209,16 @@ class Broker:
             self.quorum_port, environment.network, self.rpc, self.controller_location, self.clock
         )
 
+    @property
+    def _suspect_ms(self) -> int:
+        """The lease that a new controller grants to its predecessor, whose own lease must end by then.
+
+        It grows with the session, so that a longer session lets the controller's node outlast longer stalls, too.
+        """
+        config = self.config
+        election_ms = config.controller_quorum_heartbeat_interval_ms + config.controller_quorum_election_timeout_ms
+        return max(config.broker_heartbeat_interval_ms, config.broker_session_timeout_ms - election_ms)
+
     def _make_controller(self) -> None:
         """Create this node's controller, and the client of the active controller."""
         config, environment = self.config, self.environment
@@ -218,7 +228,10 @@ class Broker:
         self.controller = QuorumController(
             controller=Controller(environment.rng, config.formation_defaults | config.static, random.SystemRandom()),
             leases=BrokerLeases(
-                config.broker_session_timeout_ms, config.broker_heartbeat_interval_ms, self.driver.node
+                config.broker_session_timeout_ms,
+                config.broker_heartbeat_interval_ms,
+                self.driver.node,
+                self._suspect_ms,
             ),
             health=self.health_watch,
             metadata=self.metadata,
@@ -266,8 +279,8 @@ class Broker:
             self.clock,
             heartbeat_interval_ms=config.broker_heartbeat_interval_ms,
             session_timeout_ms=config.broker_session_timeout_ms,
-            # The same value as in `BrokerLeases`: the lease that a new controller grants to its predecessor.
-            suspect_ms=config.broker_heartbeat_interval_ms,
+            suspect_ms=self._suspect_ms,
+            unrivalled_until_ms=self.controller.unrivalled_until_ms,
             is_only_voter=self.controller.is_only_voter,
             has_damage=lambda: self.repairs.has_damage() or self.scrub.has_contested_batches(),
             measure=lambda: self.health_monitor.measurements(),

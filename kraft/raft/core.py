@@ -1,7 +1,8 @@
 """The state of one node that all parts of the algorithm share, and the operations that all of them need.
 
 The parts are modules of functions over a `Core`: roles, election, following (the follower's side of replication),
-replication (the leader's), snapshots, reconfiguration, reads, transfer. `node.RaftNode` is their public interface.
+replication (the leader's), snapshots, reconfiguration, reads, leader_lease, transfer. `node.RaftNode` is their public
+interface.
 """
 
 from random import Random
@@ -68,6 +69,9 @@ class Core:
         self.term_start_index = 0
         self.heartbeat_deadline_ms = 0
         self.quorum_deadline_ms = 0
+        self.lease_end_ms = 0
+        self.lease_round: int | None = None
+        """After the lease has ended: the round of heartbeats that a majority must answer."""
         self.uncommitted_bytes = 0
         self.transfer_target: int | None = None
         self.transfer_deadline_ms = 0

@@ -125,6 +125,11 @@ class RaftNode:
         """When this node last heard from a leader."""
         return self._core.leader_contact_ms
 
+    @property
+    def lease_end_ms(self) -> int:
+        """Until when the voters elect no other leader, as far as this node knew when it last led."""
+        return self._core.lease_end_ms
+
     def entry_at(self, index: int) -> Entry:
         """Return an entry between `first_index` and `last_index`."""
         return self._core.log.at(index)

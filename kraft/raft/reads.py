@@ -7,12 +7,10 @@ confirm a later read.
 """
 
 from collections import deque
-from collections.abc import Iterable
 
 import msgspec
 
 from ottla.kraft.raft.errors import ProposalRefusedError
-from ottla.kraft.raft.quorum import majority_value
 from ottla.kraft.raft.ready import ReadResult
 
 
@@ -50,11 +48,13 @@ class Reads:
         self._unsent.clear()
         return True
 
-    def confirm(self, rounds: Iterable[int]) -> None:
-        """Complete the reads whose round a majority has answered, given the last round of each voter."""
-        if not self._waiting:
-            return
-        confirmed = majority_value(rounds)
+    def begin_empty_round(self) -> int:
+        """Begin a round of heartbeats without new reads, and return its number."""
+        self.round += 1
+        return self.round
+
+    def confirm(self, confirmed: int) -> None:
+        """Complete the reads up to the round that a majority has answered."""
         while self._waiting and self._waiting[0].round <= confirmed:
             read = self._waiting.popleft()
             self._results.append(ReadResult(read.read_id, read.index))

@@ -1,6 +1,6 @@
 """The leader's side of replication (Raft paper, 5.3, 5.4.2), pipelined with flow control (thesis, 10.2)."""
 
-from ottla.kraft.raft import election_timeout, roles
+from ottla.kraft.raft import election_timeout, leader_lease, roles
 from ottla.kraft.raft.core import Core
 from ottla.kraft.raft.errors import NotLeaderError, ProposalRefusedError, ProposalTooLargeError
 from ottla.kraft.raft.messages import AppendEntries, AppendEntriesResponse, Entry, EntryKind, TimeoutNow
@@ -50,13 +50,14 @@ def tick(core: Core, now_ms: int) -> None:
         core.heartbeat_deadline_ms = now_ms + core.config.heartbeat_interval_ms
         for progress in core.progress.values():
             progress.heartbeat_due = True
+    leader_lease.update_lease(core, now_ms)
     if now_ms >= core.quorum_deadline_ms:
         _check_quorum(core, now_ms)
 
 
 def _check_quorum(core: Core, now_ms: int) -> None:
     """Step down if no majority of the voters has answered for an election timeout (bug R6)."""
-    heard = majority_value(now_ms if voter == core.node_id else _last_contact_ms(core, voter) for voter in core.voters)
+    heard = leader_lease.majority_contact_ms(core, now_ms)
     due_ms = core.quorum_deadline_ms
     core.quorum_deadline_ms = heard + election_timeout.shortest_election_timeout_ms(core)
     if now_ms < core.quorum_deadline_ms:
@@ -65,10 +66,6 @@ def _check_quorum(core: Core, now_ms: int) -> None:
         core.quorum_deadline_ms = now_ms + election_timeout.GRACE_MS
     else:
         roles.become_follower(core, core.term, None, now_ms, "no majority of the voters has answered")
-
-
-def _last_contact_ms(core: Core, voter: int) -> int:
-    return core.progress[voter].last_contact_ms
 
 
 def send_pending(core: Core, now_ms: int) -> None:
@@ -169,6 +166,7 @@ def on_append_response(core: Core, message: AppendEntriesResponse, now_ms: int) 
     if message.round > progress.acked_round:
         progress.acked_round = message.round
         _confirm_reads(core)
+    leader_lease.update_lease(core, now_ms)
     if message.success:
         _accepted(core, progress, message.index, now_ms)
     else:
@@ -251,9 +249,7 @@ def _transfer_to_successor(core: Core) -> None:
 
 
 def _confirm_reads(core: Core) -> None:
-    core.reads.confirm(
-        core.reads.round if voter == core.node_id else core.progress[voter].acked_round for voter in core.voters
-    )
+    core.reads.confirm(leader_lease.confirmed_round(core))
 
 
 def send_timeout_now_if_caught_up(core: Core, progress: Progress) -> None:

@@ -88,7 +88,8 @@ def become_leader(core: Core, now_ms: int, cause: str) -> None:
         entry.size_bytes for entry in core.log.slice(core.commit_index + 1, core.log.last_index, 1 << 62)
     )
     core.heartbeat_deadline_ms = now_ms + core.config.heartbeat_interval_ms
-    core.quorum_deadline_ms = now_ms + core.config.election_timeout_ms
+    core.quorum_deadline_ms = core.lease_end_ms = now_ms + core.config.election_timeout_ms
+    core.lease_round = None
     core.leadership_changed(now_ms, cause)
 
 

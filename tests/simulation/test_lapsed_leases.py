@@ -77,20 +77,57 @@ async def test_repeated_stalls_of_the_host_fail_no_append_and_a_dead_member_is_r
         assert members(cluster.leader(OFFSETS_TOPIC)) == 0
 
 
-async def test_a_controller_that_was_replaced_during_a_pause_soon_loses_its_lease() -> None:
-    async with replicated_topic([1, 2, 3]) as cluster:
-        (broker,) = (broker for broker in cluster.brokers() if broker.driver.node.role is Role.LEADER)
-        controller = broker.driver.node_id
-        cluster.pause(controller)
-        for other in set(cluster.ids) - {controller}:
-            cluster.cut(controller, other)
-            cluster.cut(other, controller)
+@pytest.mark.parametrize("session_ms", [1300, 5000])
+@pytest.mark.parametrize("phase_ms", range(0, 600, 100))
+async def test_a_controller_that_was_replaced_during_a_pause_has_no_lease(session_ms: int, phase_ms: int) -> None:
+    """It resumes as soon as it is fenced, and hears nothing of that."""
+    async with replicated_topic([1, 2, 3], seed=phase_ms, broker_session_timeout_ms=session_ms) as cluster:
+        await asyncio.sleep(2 + phase_ms / 1000)
+        old, other = sorted(cluster.brokers(), key=lambda broker: not broker.controller.active)[:2]
+        cluster.pause(old.node_id)
+        for node_id in set(cluster.ids) - {old.node_id}:
+            cluster.split(old.node_id, node_id)
+        await until(lambda: other.image.brokers[old.node_id].fenced, 20, "the fencing")
+        cluster.resume(old.node_id)
+        await assert_no_lease(old)
+
+
+async def test_a_replaced_controller_renews_no_lease_in_its_minority() -> None:
+    async with replicated_topic([1, 2, 3], nodes=5) as cluster:
+        await until(lambda: len(cluster.broker.driver.node.membership.voters) == 5, 20, "five voters")
+        old, neighbour, *others = sorted(cluster.brokers(), key=lambda broker: not broker.controller.active)
+        for broker in (old, neighbour):
+            cluster.pause(broker.node_id)
+            for other in others:
+                cluster.split(broker.node_id, other.node_id)
         await asyncio.sleep(10)
-        cluster.resume(controller)
-        await asyncio.sleep(0.7)
-        for _ in range(500):
-            assert not broker.lease.holds
-            await asyncio.sleep(0.01)
+        cluster.resume(old.node_id)
+        cluster.resume(neighbour.node_id)
+        old.lease.renew_soon()
+        neighbour.lease.renew_soon()
+        await assert_no_lease(old, neighbour)
+
+
+async def assert_no_lease(*brokers: Broker) -> None:
+    for _ in range(400):
+        assert not any(broker.lease.holds for broker in brokers)
+        await asyncio.sleep(0.005)
+
+
+@pytest.mark.parametrize(("session_ms", "stall_s"), [(1300, 0.6), (5000, 4.0)])
+async def test_a_busy_cluster_keeps_its_leases_through_stalls_within_the_session(
+    session_ms: int, stall_s: float
+) -> None:
+    async with replicated_topic([1, 2, 3], broker_session_timeout_ms=session_ms) as cluster:
+        lapses: list[None] = []
+        for broker in cluster.brokers():
+            broker.lease.on_lapse.add(lambda: lapses.append(None))
+        for number in range(20):
+            await cluster.fill(range(10 * number, 10 * number + 10))
+            await asyncio.sleep(1 + 0.037 * number)
+            await stall_host(cluster, stall_s)
+        await asyncio.sleep(2)
+        assert not lapses
 
 
 async def test_the_time_of_a_stall_does_not_count_towards_the_grace_period() -> None:

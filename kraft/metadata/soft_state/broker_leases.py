@@ -30,11 +30,13 @@ class Contacts(Protocol):
 class BrokerLeases:
     """Keeps each broker's lease deadline: soft state of the controller.
 
-    A lease lasts `session_ms`. That of a suspect lasts `suspect_ms`, which is no longer than the heartbeat interval.
+    A lease lasts `session_ms`, and that of a suspect `suspect_ms`. Brokers renew theirs every `heartbeat_ms`.
     """
 
-    def __init__(self, session_ms: int, suspect_ms: int, contacts: Contacts) -> None:
-        assert 0 < suspect_ms <= session_ms, (suspect_ms, session_ms)
+    def __init__(self, session_ms: int, heartbeat_ms: int, contacts: Contacts, suspect_ms: int | None = None) -> None:
+        suspect_ms = suspect_ms or heartbeat_ms
+        assert 0 < heartbeat_ms <= suspect_ms <= session_ms, (heartbeat_ms, suspect_ms, session_ms)
+        self._heartbeat_ms = heartbeat_ms
         self._session_ms = session_ms
         self._suspect_ms = suspect_ms
         self._contacts = contacts
@@ -127,7 +129,8 @@ class BrokerLeases:
         contact_ms, heard_ms = self._contacts.contact_ms(node_id), self._heard_ms[node_id]
         if contact_ms <= heard_ms:
             return heard_ms
-        return min(contact_ms + self._session_ms - self._suspect_ms, heard_ms + CONTACT_SESSIONS_MAX * self._session_ms)
+        latest_ms = heard_ms + CONTACT_SESSIONS_MAX * self._session_ms
+        return min(contact_ms + self._session_ms - self._heartbeat_ms, latest_ms)
 
     def next_deadline(self) -> int | None:
         """Return when `expired` will next return something if there are no heartbeats; None for never."""

@@ -100,6 +100,7 @@ def made(controller: Controller) -> BrokerLease:
         heartbeat_interval_ms=HEARTBEAT_MS,
         session_timeout_ms=SESSION_MS,
         suspect_ms=HEARTBEAT_MS,
+        unrivalled_until_ms=lambda: None,
         is_only_voter=lambda: False,
         has_damage=lambda: False,
         measure=Measurements,
