@@ -93,11 +93,16 @@ class LogMaintenance:
         for segment in [segment for segment in log.segments if segment.name.key in old.keys() - indexes.keys()]:
             await active_index.remove(log.disk, segment.stem)
 
+    @property
+    def durable_start_offset(self) -> int:
+        """The start of the log in the checkpoint that is on the disk."""
+        return 0 if self._saved is None else self._saved.local_start_offset
+
     def checkpoint_is_due(self, now_ms: int) -> bool:
         """Return whether a checkpoint should be written now."""
         log, saved = self._log, self._saved
         has_side_files = all(segment.has_side_files for segment in log.segments[:-1])
-        start = 0 if saved is None else saved.local_start_offset
+        start = self.durable_start_offset
         if _damaged_sequences(log) != (() if saved is None else saved.damaged_segments):
             return True
         if _fingerprints(log) != ({} if saved is None else saved.fingerprints):

@@ -341,6 +341,11 @@ class PartitionLog:
 
     # Durability.
 
+    @property
+    def durable_start_offset(self) -> int:
+        """Records below it stay deleted after a crash."""
+        return self._maintenance.durable_start_offset
+
     def begin_flush(self) -> FlushTicket:
         """Return what the next sync must cover. Raises LogOfflineError."""
         return self._state.begin_flush()

@@ -1,4 +1,4 @@
-"""The produce requests that wait for the high watermark of one partition."""
+"""The requests that wait until the ISR of one partition has stored records, or a deletion, up to an offset."""
 
 import asyncio
 from bisect import insort
@@ -29,7 +29,7 @@ class CommitWaiters:
         return any(not waiter.done.done() for waiter in self._waiters)
 
     def add_waiter(self, end_offset: int) -> "asyncio.Future[None]":
-        """Return a future that completes when the high watermark reaches `end_offset`."""
+        """Return a future that completes when the ISR reaches `end_offset`."""
         waiter = _Waiter(end_offset, asyncio.get_running_loop().create_future())
         if self._waiters and self._waiters[-1].end_offset > end_offset:
             # A duplicate of an earlier batch waits for an earlier offset.
@@ -38,10 +38,10 @@ class CommitWaiters:
             self._waiters.append(waiter)
         return waiter.done
 
-    def complete_up_to(self, high_watermark: int) -> None:
-        """Complete the futures whose records are committed."""
+    def complete_up_to(self, reached_offset: int) -> None:
+        """Complete the futures up to an offset that the ISR has reached."""
         waiters = self._waiters
-        while waiters and waiters[0].end_offset <= high_watermark:
+        while waiters and waiters[0].end_offset <= reached_offset:
             done = waiters.popleft().done
             if not done.done():
                 done.set_result(None)

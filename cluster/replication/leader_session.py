@@ -151,7 +151,7 @@ class LeaderSession:
                 subscription = self._subscriptions.by_number.get(ack.subscription)
                 if subscription is not None:
                     subscription.has_readers = ack.has_readers
-                    self._acked(subscription, ack.flushed_offset)
+                    self._acked(subscription, ack.flushed_offset, ack.durable_start_offset)
             for grant in frame.grants:
                 subscription = self._subscriptions.by_number.get(grant.subscription)
                 if subscription is not None:
@@ -244,13 +244,15 @@ class LeaderSession:
             state.follower_has_room(self._follower, room=False)
             self._replicas.consider_leave(partition)
 
-    def _acked(self, subscription: Subscription, flushed_offset: int) -> None:
+    def _acked(self, subscription: Subscription, flushed_offset: int, durable_start_offset: int = 0) -> None:
         self._next_frame_due.set()
         partition = subscription.partition
         state = partition.role
         if not isinstance(state, LeaderState) or state.leader_epoch != subscription.leader_epoch:
             return
         partition.follower_acked(self._follower, flushed_offset, broker_epoch=self._broker_epoch, now_ms=self._now_ms())
+        if durable_start_offset:
+            partition.follower_deleted(self._follower, durable_start_offset)
         self._replicas.consider_join(partition)
 
     async def _send(self) -> None:
@@ -401,7 +403,9 @@ class LeaderSession:
 
     def _note_commit(self, number: int) -> None:
         subscription = self._subscriptions.by_number[number]
-        if subscription.has_readers or not isinstance(subscription.partition.role, LeaderState):
+        role = subscription.partition.role
+        awaits_deletion = isinstance(role, LeaderState) and subscription.sent_local_start_offset < role.deleted_offset
+        if subscription.has_readers or awaits_deletion or not isinstance(role, LeaderState):
             self._mark_ready(number)
             return
         self._subscriptions.mark_delayed(subscription)

@@ -82,6 +82,7 @@ class Partition:
         self._compaction_pauses = 0
         self._guard = guard if guard is not None else DiskGuard(log.disk)
         self._waiters = CommitWaiters()
+        self._deletion_waiters = CommitWaiters()
 
     # Roles.
 
@@ -271,6 +272,13 @@ class Partition:
                 leader_epoch,
             )
         )
+        self._deletion_waiters.fail_all(
+            lambda: NotLeaderOrFollowerError(
+                f"node {self._node_id} lost the leadership of {self.name} during the deletion: repeat it",
+                leader_id,
+                leader_epoch,
+            )
+        )
 
     # Changes to the replicas that a commit waits for.
 
@@ -285,6 +293,7 @@ class Partition:
             now_ms=now_ms,
         ):
             self._high_watermark_moved()
+        self._complete_deletions()
 
     def set_min_insync_replicas(self, min_insync_replicas: int) -> None:
         """Apply a new `min.insync.replicas`. The role must come from the same metadata, or from newer."""
@@ -297,6 +306,7 @@ class Partition:
         """Return to the committed ISR, because the controller has refused the only sending of a proposal."""
         if self.leader().proposal_refused(partition_epoch):
             self._high_watermark_moved()
+        self._complete_deletions()
 
     def await_followers(self, replicas: frozenset[int]) -> None:
         """Let the leader's high watermark wait for exactly these followers outside the ISR."""
@@ -399,6 +409,29 @@ class Partition:
         assert offset <= self.high_watermark, f"{self.name} would delete uncommitted records before {offset}"
         if self.log.advance_local_start(offset):
             self.on_commit.run()
+
+    def replicate_deletion(self, offset: int) -> "asyncio.Future[None]":
+        """Return a future that completes once the ISR has stored that the leader's log starts at `offset` or later.
+
+        It fails with NotLeaderOrFollowerError when the leader epoch ends first.
+        """
+        assert offset <= self.log.local_start_offset, f"{self.name} still has records before {offset}"
+        state = self.leader()
+        if offset > state.deleted_offset:
+            state.deleted_offset = offset
+            self.on_commit.run()
+        replicated = self._deletion_waiters.add_waiter(offset)
+        self._complete_deletions()
+        return replicated
+
+    def follower_deleted(self, replica: int, start_offset: int) -> None:
+        """Record as the leader that a follower has stored this start of its log."""
+        self.leader().followers[replica].durable_start_offset = start_offset
+        self._complete_deletions()
+
+    def _complete_deletions(self) -> None:
+        if self._deletion_waiters:
+            self._deletion_waiters.complete_up_to(self.leader().replicated_start_offset)
 
     async def delete_expired(self, now_ms: int) -> int:
         """Delete the expired segments and return how many. Raises LogOfflineError.

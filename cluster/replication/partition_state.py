@@ -96,6 +96,8 @@ class FollowerProgress(msgspec.Struct):
     """It has reported a full disk and has not resubscribed since."""
     local_start_offset: int = 0
     """Its log start when it subscribed. This is above the leader's if the leader has missed a deletion."""
+    durable_start_offset: int = 0
+    """It has stored the deletion of the records before this offset."""
     lagged_ms: int = 0
     """When the leader last proposed to remove it from the ISR because of its lag."""
     sent_offset: int = 0
@@ -150,6 +152,8 @@ class LeaderState(msgspec.Struct):
     """The high watermark stands still for the moment in which a restore point notes the ends of the logs."""
     awaited: frozenset[int] = frozenset()
     """Followers that count for the high watermark although they are not in the ISR: see `needed`."""
+    deleted_offset: int = 0
+    """A client has deleted the records before it in this epoch. No follower joins the ISR while it still has them."""
 
     @classmethod
     def elected(
@@ -265,6 +269,8 @@ class LeaderState(msgspec.Struct):
                 continue
             if progress.end_offset < required_offset or progress.no_room or progress.caught_up_ms < progress.lagged_ms:
                 continue
+            if progress.durable_start_offset < self.deleted_offset:
+                continue
             if replica in degraded.unreachable or (replica in degraded.avoided and self.can_spare(degraded, self.isr)):
                 continue
             if eligible(replica, progress.broker_epoch):
@@ -349,6 +355,12 @@ class LeaderState(msgspec.Struct):
         """Record the first offset that a follower can serve to consumers."""
         if replica in self.followers:
             self.followers[replica].local_start_offset = local_start_offset
+
+    @property
+    def replicated_start_offset(self) -> int:
+        """The offset up to which every follower in the maximal ISR has stored the deletions of this epoch."""
+        followers = self.isr_state.maximal - {self.node_id}
+        return min((self.followers[replica].durable_start_offset for replica in followers), default=self.deleted_offset)
 
     def follower_was_sent(self, replica: int, end_offset: int) -> None:
         """Record the end of the records that a follower must store soon."""

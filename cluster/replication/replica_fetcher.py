@@ -12,6 +12,8 @@ partition is in one of four states:
     diverged     `_truncate_diverged` removes the records that the leader lacks       due
     paused       a timer runs; repeated errors make it longer                         due
 
+When the leader's log starts later, `_store_starts` makes that durable, and a ReplicaAck says so.
+
 A new leader epoch or a new stream makes a partition due again. A log that ends before the leader's start begins again
 there. A compacted log that cannot be continued safely is replaced by a new copy (`_copy_again`).
 
@@ -89,6 +91,8 @@ class _FollowedPartition(msgspec.Struct, eq=False):
     """The number of its current subscription; 0 while there is none."""
     acked: tuple[int, int] = (-1, -1)
     """The log end and the durable end that the leader last got."""
+    acked_start_offset: int = 0
+    """The durable start of the log that the leader last got."""
     logged_error: str = ""
     pause_s: float = RESUBSCRIBE_S
     waits_for_room: bool = False
@@ -154,6 +158,9 @@ class ReplicaFetcher:
         self._diverged: dict[int, tuple[int, int] | Purge | int] = {}
         """By subscription: the leader's `diverged_at`, `purge` or `superseding_offset`."""
         self._has_diverged = asyncio.Event()
+        self._new_starts: dict[TopicIdPartition, None] = {}
+        """The logs whose start has moved, and which the leader has not been told about."""
+        self._has_new_starts = asyncio.Event()
 
     def follow(self, partition: Partition, leader_epoch: int) -> None:
         """Start following, or continue in a new leader epoch."""
@@ -227,7 +234,11 @@ class ReplicaFetcher:
             self._to_subscribe[identity] = None
         self._wake.set()
         await run_until_first_ends(
-            self._receive(stream), self._send(stream), self._schedule_keepalives(), self._resolve_divergences()
+            self._receive(stream),
+            self._send(stream),
+            self._schedule_keepalives(),
+            self._resolve_divergences(),
+            self._store_starts(),
         )
 
     def _forget_session(self) -> None:
@@ -303,6 +314,7 @@ class ReplicaFetcher:
         self._by_number[following.number] = following
         log_ = following.partition.log
         following.acked = (log_.log_end_offset, log_.flushed_offset)
+        following.acked_start_offset = 0
         following.gets_records = not following.waits_for_room
         return Subscribe(
             subscription=following.number,
@@ -323,10 +335,11 @@ class ReplicaFetcher:
     def _ack(self, identity: TopicIdPartition) -> ReplicaAck | None:
         following = self._following[identity]
         position = (following.partition.log.log_end_offset, following.partition.log.flushed_offset)
-        if not following.number or position == following.acked:
+        start_offset = following.partition.log.durable_start_offset
+        if not following.number or (position == following.acked and start_offset == following.acked_start_offset):
             return None
-        following.acked = position
-        return ReplicaAck(following.number, *position, has_readers=bool(following.partition.on_commit))
+        following.acked, following.acked_start_offset = position, start_offset
+        return ReplicaAck(following.number, *position, bool(following.partition.on_commit), start_offset)
 
     async def _receive(self, stream: PeerStream) -> None:
         while True:
@@ -366,6 +379,35 @@ class ReplicaFetcher:
                 if data.local_start_offset > partition.log.log_end_offset:
                     # The leader has deleted the next records: its answer says where to start.
                     self._subscribe_soon(partition.identity)
+                elif data.local_start_offset > following.acked_start_offset:
+                    self._new_starts[partition.identity] = None
+                    self._has_new_starts.set()
+
+    async def _store_starts(self) -> None:
+        """Make the leader's deletions durable, one log at a time, and acknowledge them."""
+        while True:
+            await self._has_new_starts.wait()
+            self._has_new_starts.clear()
+            while self._new_starts:
+                identity = next(iter(self._new_starts))
+                del self._new_starts[identity]
+                if (following := self._following.get(identity)) is not None:
+                    await self._store_start(following.partition)
+
+    async def _store_start(self, partition: Partition) -> None:
+        try:
+            if partition.log.durable_start_offset < partition.log.local_start_offset:
+                await partition.log.checkpoint()
+        except OttlaError as error:
+            # Otherwise the replica has left this node meanwhile, and its log is closed.
+            if partition.identity in self._following:
+                self._limited_log.write(
+                    logging.WARNING, "replica could not store a deletion", partition=partition.name, error=str(error)
+                )
+                self._new_starts[partition.identity] = None
+                await asyncio.sleep(DISK_FULL_PAUSE_S)
+        else:
+            self.flushed(partition.identity)
 
     async def _resolve_divergences(self) -> None:
         """Truncate diverged logs one by one in a separate task: finding the offset may require much reading."""

@@ -1,13 +1,15 @@
 """DeleteRecords: removes everything below an offset on all replicas (KIP-107)."""
 
+import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
 
-from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.errors import NotLeaderOrFollowerError, ReplicasTimedOutError
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
@@ -15,11 +17,14 @@ from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.callbacks import Callbacks
+from ottla.common.formats import LEVEL_8
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.storage.errors import OffsetOutOfRangeError
 
 FORWARD_TIMEOUT_S = 10.0
+REPLICATION_TIMEOUT_S = 8.0
+"""How long a deletion waits for the ISR, unless the client says otherwise. A node that hangs leaves it much sooner."""
 
 
 class DeleteRecordsRequest(msgspec.Struct, frozen=True):
@@ -53,9 +58,11 @@ class DeleteRecordsService:
         self._find = partitions.find
         self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
-    async def delete(self, caller: Caller, topic: str, index: int, before_offset: int) -> RecordDeletion:
+    async def delete(
+        self, caller: Caller, topic: str, index: int, before_offset: int, timeout_s: float = REPLICATION_TIMEOUT_S
+    ) -> RecordDeletion:
         """Delete the records before an offset; -1 means the high watermark. On return the deletion is durable on the
-        leader, which then sends the new log start offset to the followers. With an object store, it is in the metadata.
+        ISR, or below metadata level 8 on the leader. With an object store, it is in the metadata.
         """
         try:
             check_not_internal(topic)
@@ -81,11 +88,29 @@ class DeleteRecordsService:
                     await self._remote().delete_before(partition, start_offset)
                 else:
                     partition.advance_local_start(start_offset)
-                    await partition.log.checkpoint()
-                self._find(caller, "DeleteRecords", topic, index).leader_in(epoch)
+            # The leader may have the deletion already, from an attempt that was not confirmed.
+            if self._remote is None or not partition.uses_object_store:
+                await _store_start(partition, min(start_offset, partition.log.local_start_offset), timeout_s)
+            self._find(caller, "DeleteRecords", topic, index).leader_in(epoch)
         except OttlaError as error:
             return RecordDeletion(error)
         return RecordDeletion(None, partition.start_offset)
+
+
+async def _store_start(partition: Partition, offset: int, timeout_s: float) -> None:
+    """Make a deletion durable. Raises ReplicasTimedOutError, NotLeaderOrFollowerError and the log's errors."""
+    if partition.log.durable_start_offset < offset:
+        await partition.log.checkpoint()
+    if partition.log.config.metadata_level < LEVEL_8:
+        return
+    try:
+        async with asyncio.timeout(timeout_s):
+            await partition.replicate_deletion(offset)
+    except TimeoutError:
+        raise ReplicasTimedOutError(
+            f"the leader of {partition.name} has deleted the records before offset {offset}, but its in-sync replicas "
+            "have not confirmed that in time: repeat the deletion, and see `ottla cluster check`"
+        ) from None
 
 
 class DeleteRecordsForwarder:

@@ -1,5 +1,6 @@
 """Offsets of partitions: ListOffsets, OffsetForLeaderEpoch, DeleteRecords."""
 
+import asyncio
 from functools import partial
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
@@ -42,6 +43,7 @@ _SPECS = {
 }
 # From this version on, clients know the error OFFSET_NOT_AVAILABLE (KIP-207).
 OFFSET_NOT_AVAILABLE_FROM = 5
+DELETION_WAIT_MAX_S = 60.0
 
 
 class KafkaOffsets:
@@ -127,12 +129,14 @@ class KafkaOffsets:
         """Answer DeleteRecords (KIP-107)."""
         topics = []
         yield_budget = YieldBudget()
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + min(request.timeout_ms / 1000, DELETION_WAIT_MAX_S)
         for topic in request.topics:
             results = []
             for partition in topic.partitions:
                 await yield_budget.pause()
                 outcome = await self._deletes.delete(
-                    client.caller, topic.name, partition.partition_index, partition.offset
+                    client.caller, topic.name, partition.partition_index, partition.offset, deadline_s - loop.time()
                 )
                 code = ErrorCode.NONE if outcome.error is None else outcome.error.code
                 results.append(
