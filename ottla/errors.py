@@ -123,9 +123,10 @@ class ErrorCode(IntEnum):
     VOTER_NOT_FOUND = 127
     INVALID_REGULAR_EXPRESSION = 128
     SHARE_SESSION_LIMIT_REACHED = 133
-    # Only PublishConditional returns these, so no Kafka client gets one.
+    # Only MessagingService returns these, so no Kafka client gets one.
     KEY_CONFLICT = 1000
     CURSOR_TOO_OLD = 1001
+    REQUEST_ID_REQUIRED = 1002
 
 
 PUSHBACK_KEY = "grpc-retry-pushback-ms"

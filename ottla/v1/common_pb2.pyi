@@ -132,6 +132,7 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     ERROR_CODE_SHARE_SESSION_LIMIT_REACHED: _ErrorCode.ValueType  # 133
     ERROR_CODE_KEY_CONFLICT: _ErrorCode.ValueType  # 1000
     ERROR_CODE_CURSOR_TOO_OLD: _ErrorCode.ValueType  # 1001
+    ERROR_CODE_REQUEST_ID_REQUIRED: _ErrorCode.ValueType  # 1002
 
 class ErrorCode(_ErrorCode, metaclass=_ErrorCodeEnumTypeWrapper):
     """Kafka's error codes, with their names. Those from 1000 on are Ottla's own."""
@@ -245,6 +246,7 @@ ERROR_CODE_INVALID_REGULAR_EXPRESSION: ErrorCode.ValueType  # 128
 ERROR_CODE_SHARE_SESSION_LIMIT_REACHED: ErrorCode.ValueType  # 133
 ERROR_CODE_KEY_CONFLICT: ErrorCode.ValueType  # 1000
 ERROR_CODE_CURSOR_TOO_OLD: ErrorCode.ValueType  # 1001
+ERROR_CODE_REQUEST_ID_REQUIRED: ErrorCode.ValueType  # 1002
 Global___ErrorCode: _TypeAlias = ErrorCode  # noqa: Y015
 
 @_typing.final

@@ -48,6 +48,11 @@ class Call:
         """Return the seconds until the deadline; None without one."""
         return self._context.time_remaining()
 
+    def is_repeated(self) -> bool:
+        """Return whether the client's gRPC library has sent this call before, by its retry policy (gRFC A6)."""
+        metadata: Any = self._context.invocation_metadata() or ()
+        return any(key == "grpc-previous-rpc-attempts" and value != "0" for key, value in metadata)
+
 
 class Stream(Call, Generic[RequestT, ResponseT]):
     """Reads and writes the messages of a stream, and pauses while the client is above its quota."""

@@ -94,6 +94,34 @@ def test_the_service_config_repeats_calls_and_limits_their_time(ottla_cluster: C
         MessagingServiceStub(channel).Publish.future(request, wait_for_ready=True).result(LIMIT_S)
 
 
+def test_the_repeat_of_a_request_without_an_id_is_refused(ottla_cluster: Cluster) -> None:
+    options = [("grpc.service_config", (ROOT / "proto/service_config.json").read_text("utf-8"))]
+    request = pb.PublishRequest(topic=ottla_cluster.topic(), records=[Record(value=b"x")])
+    stored: list[pb.PublishResponse] = []
+    with (
+        stopping_server() as (stopping, was_called),
+        grpc.insecure_channel(f"ipv4:{stopping},{ottla_cluster.grpc}", options) as channel,
+    ):
+        client = MessagingServiceStub(channel)
+
+        def has_reached_the_stopping_server() -> bool:
+            stored.append(client.Publish(request))
+            return was_called()
+
+        with pytest.raises(
+            grpc.RpcError, match=r"(?s)FAILED_PRECONDITION.*may have stored its records: set request_id"
+        ):
+            ottla_cluster.wait_until(has_reached_the_stopping_server, timeout=LIMIT_S)
+        atomic, repeat = pb.PublishAtomicRequest(publishes=[request]), (("grpc-previous-rpc-attempts", "1"),)
+    with grpc.insecure_channel(ottla_cluster.grpc.split(",")[0], [("grpc.enable_retries", 0)]) as channel:
+        client = MessagingServiceStub(channel)
+        with pytest.raises(grpc.RpcError, match="FAILED_PRECONDITION"):
+            client.PublishAtomic(atomic, metadata=repeat)
+        atomic.request_id = "once"
+        client.PublishAtomic(atomic, metadata=repeat)
+    assert len(ottla_cluster.read(request.topic)) == len(stored) + 1
+
+
 def judged(checker: Sequence[str], text: str) -> str:
     """Validate a configuration against Envoy's protos."""
     return subprocess.run(checker, input=text, capture_output=True, text=True, timeout=LIMIT_S, check=False).stderr
