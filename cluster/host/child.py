@@ -20,12 +20,13 @@ from ottla.cluster.host.sizing import Resize
 from ottla.cluster.host.supervision import NodeFailure
 from ottla.cluster.listeners.http.router import HttpPage
 from ottla.cluster.node.broker import Broker
-from ottla.cluster.node.process import exit_reason, report, run_configured_node, set_title
+from ottla.cluster.node.process import exit_reason, report, run_configured_node
 from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.settings.node_config import NODES_FOLDER, NodeConfig, SettingsSources
 from ottla.common.node_ids import host_node_ids
 from ottla.common.node_log import get_logger
+from ottla.common.process_title import set_title
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import UnregisterBrokerRequest
 from ottla.storage.errors import REPLACE_DIRECTORY, DataDirectoryError

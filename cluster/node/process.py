@@ -21,9 +21,6 @@ if TYPE_CHECKING:
 
 log = get_logger("node")
 
-# The fields of /proc/self/stat with the memory of the command line, counted from the process state (proc(5)).
-_ARGUMENTS_START, _ARGUMENTS_END = 45, 46
-
 
 def load_modules(*, to_fork: bool = False) -> None:
     """Import everything that a node needs. A process that forks nodes does this once for all of them."""
@@ -143,16 +140,3 @@ def _exit(exit_code: int) -> NoReturn:
     sys.stdout.flush()
     sys.stderr.flush()
     os._exit(exit_code)
-
-
-def set_title(title: str) -> None:
-    """Set the title that `ps` shows, truncated to the length of the old command line."""
-    import ctypes
-
-    Path("/proc/self/comm").write_text("ottla", encoding="ascii")
-    fields = Path("/proc/self/stat").read_text(encoding="ascii", errors="replace")
-    numbers = fields.rpartition(")")[2].split()
-    start, end = int(numbers[_ARGUMENTS_START]), int(numbers[_ARGUMENTS_END])
-    if start:
-        room = end - start
-        ctypes.memmove(start, os.fsencode(title)[: room - 1].ljust(room, b"\0"), room)

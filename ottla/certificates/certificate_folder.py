@@ -32,7 +32,7 @@ from ottla.certificates.key_material import (
 )
 from ottla.certificates.peer_names import CLUSTER_NAME, PeerName
 from ottla.certificates.pem_sources import PemText
-from ottla.certificates.secret_files import OWNER_ONLY, PUBLIC, replace_file
+from ottla.certificates.secret_files import OWNER_ONLY, PUBLIC, keep_out_of_git, replace_file
 from ottla.common.node_ids import host_node_ids
 from ottla.common.secret import Secret
 
@@ -81,6 +81,7 @@ class CertificateFolder:
                 f"the cluster name {cluster!r} must consist of up to 63 of a-z, 0-9 and inner hyphens"
             )
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        keep_out_of_git(self.folder, ["ca.key", "peer-ca.key", "node[0-9]*.pem", "peer[0-9]*.pem", "client-*.pem"])
         for path, purpose in ((self.ca, "client"), (self.peer_ca, "peer")):
             if not path.exists():
                 name = f"Ottla {purpose} CA {secrets.token_hex(4)}"

@@ -1,8 +1,9 @@
-"""Writes files with keys and passwords, so that nobody can read them early or see them half written."""
+"""Writes files with keys and passwords, so that nobody can read them early, see them half written or commit them."""
 
 import os
 import sys
 import tempfile
+from collections.abc import Iterable
 from pathlib import Path
 
 from ottla.common.fsync import sync_file
@@ -33,3 +34,19 @@ def write_private(path: Path, text: str) -> Path:
     """
     replace_file(path, text.encode(), OWNER_ONLY)
     return path
+
+
+def keep_out_of_git(folder: Path, patterns: Iterable[str]) -> None:
+    """Have Git ignore the secrets that are about to be written to a folder. Raises OSError.
+
+    An empty folder is ignored as a whole. Any other, and the working directory, may be the user's project, so its
+    `.gitignore` only gains the `patterns` that it lacks.
+    """
+    path = folder / ".gitignore"
+    old = path.read_bytes() if path.exists() else b""
+    is_shared = any(folder.iterdir()) or folder.samefile(os.curdir)
+    lines = [f"/{pattern}".encode() for pattern in patterns] if is_shared else [b"*"]
+    missing = [line for line in lines if {line, b"*"}.isdisjoint(old.splitlines())]
+    if missing:
+        with path.open("ab") as file:
+            file.write(b"\n".join([*[b""] * bool(old), b"# Ottla keeps secrets here.", *missing, b""]))

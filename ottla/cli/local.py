@@ -86,6 +86,7 @@ def up(
 ) -> None:
     """Start all nodes that are not running, and wait until they are ready. Creates the cluster if there is none."""
     from ottla.local.cluster import LocalCluster
+    from ottla.local.security_files import SecurityFiles
 
     create_topics = topic_files.creator(topics) if topics else None
     if any(directory.glob("node*.toml")):
@@ -100,6 +101,8 @@ def up(
                 f"the cluster in {directory} was created without --secure, which is only for new ones. Delete the "
                 f"directory, or use another with --dir"
             )
+        if cluster.is_secure:
+            common.guarded(SecurityFiles(directory).hide_from_git)
     else:
         cluster = _init_cluster(directory, nodes, base_port, set_, secure)
     with common.waiting(f"starting {counted(len(cluster.nodes), 'node')}"):

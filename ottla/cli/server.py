@@ -9,6 +9,7 @@ import typer
 
 from ottla.cli import common
 from ottla.common.platforms import require_node_support
+from ottla.common.process_title import hide_settings
 
 
 def server(
@@ -43,6 +44,7 @@ def server(
     Example: ottla server --config node.toml --nodes auto
     """
     require_node_support()
+    hide_settings("ottla server" + f" --config {config}" * bool(config) + f" --nodes {nodes}" * bool(nodes), set_ or [])
     common.guarded(lambda: _run(config, set_ or [], nodes))
 
 

@@ -16,7 +16,7 @@ import pwd
 from pathlib import Path
 
 from ottla.certificates.certificate_folder import CertificateFolder
-from ottla.certificates.secret_files import write_private
+from ottla.certificates.secret_files import keep_out_of_git, write_private
 from ottla.client.admin import Admin
 from ottla.client.security.acl_roles import CLUSTER_NAME, allowing_acls
 from ottla.client.security.client_config import ClientConfig
@@ -104,6 +104,13 @@ class ComposeSecrets:
             # Only in this file does a path start at the file's own folder.
             texts[self._files.admin_file.name] = toml_text(login._replace(ca=Path("ca.pem")).sdk_settings())
         _deliver(folder, texts, (owner.st_uid, owner.st_gid))
+        ignored = folder / ".gitignore"
+        was_missing = not ignored.exists()
+        # This runs as root in a folder of the host, so it follows no link.
+        if not ignored.is_symlink():
+            keep_out_of_git(folder, [f"{ADMIN}.*"])
+            if was_missing:
+                os.chown(ignored, owner.st_uid, owner.st_gid, follow_symlinks=False)
         written.touch()
 
 

@@ -54,7 +54,8 @@ def fork_node(config: Path, log: Path, extra: Sequence[str]) -> int:
 
 def _become_node(config: Path, output: int, extra: Sequence[str], signals: set[int | signal.Signals]) -> NoReturn:
     """Run the node in the new process. Never returns, because no code of the parent may continue."""
-    from ottla.cluster.node.process import report, run_node, set_title
+    from ottla.cluster.node.process import report, run_node
+    from ottla.common.process_title import set_title
 
     try:
         os.setsid()

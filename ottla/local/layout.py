@@ -149,6 +149,8 @@ def write_configs(
             # The folder may have existed and be public. The data includes records and SCRAM credentials.
             (node.folder / f"node{node.node_id}").mkdir(mode=0o700, exist_ok=True)
     folder.mkdir(parents=True, exist_ok=True)
+    # The settings of a cluster without security can have secrets, too.
+    security.hide_from_git()
     for node, values in zip(new_nodes, contents, strict=True):
         lines = [f"{json.dumps(key)} = {json.dumps(value)}" for key, value in values.items()]
         node.config.write_text("\n".join(lines) + "\n", encoding="utf-8")

@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from ottla.certificates.secret_files import write_private
+from ottla.certificates.secret_files import keep_out_of_git, write_private
 from ottla.client.security.user_login import UserLogin
 from ottla.common.secret import Secret
 
@@ -38,12 +38,18 @@ class SecurityFiles:
         from ottla.certificates.certificate_folder import CertificateFolder
 
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.hide_from_git()
         certs = CertificateFolder(self.certs)
         certs.create_authorities()
         for node_id in node_ids:
             certs.create_node(node_id, [host.replace("{node}", str(node_id)) for host in hosts])
         if not self.password_file.exists():
             write_private(self.password_file, random_password().reveal())
+
+    def hide_from_git(self) -> None:
+        """Have Git ignore the secrets, and the nodes' settings and data, which have some, too. Raises OSError."""
+        names = [f"{self.certs.name}/", f"{self.clients.name}/", self.password_file.name]
+        keep_out_of_git(self.folder, [*names, "node[0-9]*", "backup/"])
 
     def node_settings(self, node_id: int, listeners: Iterable[str]) -> dict[str, str]:
         """Return the security settings of a node.

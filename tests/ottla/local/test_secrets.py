@@ -1,0 +1,78 @@
+"""Neither `git add .` nor `ps` picks up a secret."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.local.layout import write_configs
+from tests.support.timeouts import LIMIT_S
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Path:
+    if shutil.which("git") is None:
+        pytest.skip("Git is not installed")
+    subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    return tmp_path
+
+
+def addable(project: Path) -> set[str]:
+    command = ["git", "ls-files", "--others", "--exclude-per-directory=.gitignore"]
+    return set(subprocess.run(command, cwd=project, check=True, capture_output=True, text=True).stdout.split())
+
+
+def write_certificates(folder: Path) -> None:
+    certificates = CertificateFolder(folder)
+    certificates.create_authorities()
+    certificates.create_node(1)
+    certificates.create_client("anna")
+
+
+@pytest.mark.parametrize("secure", [True, False])
+def test_new_folders_are_ignored_as_a_whole(project: Path, secure: bool) -> None:
+    write_configs(project / "data", 1, 19090, {}, secure=secure)
+    write_certificates(project / "certs")
+    assert addable(project) == set()
+
+
+def test_a_project_keeps_its_own_files_and_rules(project: Path) -> None:
+    (project / ".gitignore").write_bytes(b"*.tmp")
+    for name in ("app.py", "scratch.tmp"):
+        (project / name).touch()
+    write_configs(project, 1, 19090, {}, secure=True)
+    write_certificates(project)
+    rules = (project / ".gitignore").read_bytes()
+    write_certificates(project)
+    assert (project / ".gitignore").read_bytes() == rules
+    assert addable(project) == {".gitignore", "app.py", "ca.pem", "peer-ca.pem"}
+
+
+def test_an_empty_working_directory_can_become_a_project(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (project / "new").mkdir()
+    monkeypatch.chdir(project / "new")
+    write_configs(Path(), 1, 19090, {}, secure=True)
+    Path("app.py").touch()
+    assert addable(project) == {"new/.gitignore", "new/app.py"}
+
+
+SERVER_THAT_PRINTS_ITS_TITLE = """
+from pathlib import Path
+from ottla.__main__ import main
+from ottla.cli import server
+title = Path("/proc/self/cmdline")
+server._run = lambda _file, assignments, _nodes: print(title.read_text().rstrip("\\0"), *assignments)
+main()
+"""
+
+
+@pytest.mark.needs("linux")
+@pytest.mark.parametrize("option", [["--set", "first.admin.password=tiger"], ["--set=first.admin.password=tiger"]])
+def test_the_title_of_a_node_has_no_values_of_settings(option: list[str]) -> None:
+    command = [sys.executable, "-c", SERVER_THAT_PRINTS_ITS_TITLE, "server", "--config", "n.toml", *option]
+    done = subprocess.run(command, check=True, capture_output=True, text=True, timeout=LIMIT_S)
+    title, _, setting = done.stdout.strip().rpartition(" ")
+    assert (title, setting) == ("ottla server --config n.toml --set first.admin.password", "first.admin.password=tiger")
