@@ -112,14 +112,11 @@ class BrokerLease:
         """Runs when the broker has a new broker epoch."""
         clock.on_compared.add(self.renew_soon)
         self.is_only_voter, self.has_damage, self.measure = is_only_voter, has_damage, measure
-        self._controller = controller
-        self._incarnation = incarnation
-        self._metadata = metadata
+        self._controller, self._incarnation, self._metadata = controller, incarnation, metadata
         self._now_ms = clock.now_ms
         self._clock = clock
         self._heartbeat_interval_s = heartbeat_interval_ms / 1000
-        self._session_timeout_ms = session_timeout_ms
-        self._suspect_ms = suspect_ms
+        self._session_timeout_ms, self._suspect_ms = session_timeout_ms, suspect_ms
         self._unrivalled_until_ms = unrivalled_until_ms
         self._replaceable_ms: int | None = None
         """When a successor of this node's controller may be elected. None once another controller has answered."""
