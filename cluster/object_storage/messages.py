@@ -88,6 +88,8 @@ class Restore(Struct, frozen=True, tag=True):
     """Needed if the newest restore point is partial. False selects the newest complete one."""
     keep_in_store: bool = False
     """Whether topics that need not be local serve without a download."""
+    allow_insecure: bool = False
+    """Needed if the source checked ACLs and this cluster does not."""
 
 
 class DescribeDownloads(Struct, frozen=True, tag=True):

@@ -778,6 +778,7 @@ class Admin:
         topic_id: str = "",
         partial: bool | None = None,
         keep_in_store: bool = False,
+        allow_insecure: bool = False,
     ) -> pb.RestoreResponse:
         """Fill an empty cluster, or restore one topic. This returns when the topics exist; see `backup_status`.
 
@@ -793,6 +794,8 @@ class Admin:
                 one.
             keep_in_store: Let topics serve without a download. The object store then has the only copy of their
                 restored records.
+            allow_insecure: It is needed if the source checked ACLs and this cluster does not. Every client can then
+                read the restored records.
         """
         request = pb.RestoreRequest(
             url=url,
@@ -804,6 +807,7 @@ class Admin:
             topic_id=topic_id,
             partial=partial,
             keep_in_store=keep_in_store,
+            allow_insecure=allow_insecure,
         )
         return await self._ask(lambda stub, timeout: stub.Restore(request, timeout=timeout), STORE_TIMEOUT_S)
 

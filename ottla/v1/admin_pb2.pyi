@@ -3787,6 +3787,7 @@ class RestoreRequest(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTIAL_FIELD_NUMBER: _builtins.int
     KEEP_IN_STORE_FIELD_NUMBER: _builtins.int
+    ALLOW_INSECURE_FIELD_NUMBER: _builtins.int
     url: _builtins.str
     """Empty: the cluster's own store."""
     cluster_id: _builtins.str
@@ -3806,6 +3807,8 @@ class RestoreRequest(_message.Message):
     """Topics serve at once and read their restored records from the object store, which then has the only copy.
     Compacted and internal topics, retry logs and dead letters are downloaded in any case.
     """
+    allow_insecure: _builtins.bool
+    """Needed if the source checked ACLs and this cluster does not. Every client can then read the restored records."""
     def __init__(
         self,
         *,
@@ -3818,10 +3821,11 @@ class RestoreRequest(_message.Message):
         topic_id: _builtins.str = ...,
         partial: _builtins.bool | None = ...,
         keep_in_store: _builtins.bool = ...,
+        allow_insecure: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "_partial", b"_partial", "at_ms", b"at_ms", "partial", b"partial"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "_partial", b"_partial", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "keep_in_store", b"keep_in_store", "new_name", b"new_name", "partial", b"partial", "topic", b"topic", "topic_id", b"topic_id", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "_partial", b"_partial", "allow_insecure", b"allow_insecure", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "keep_in_store", b"keep_in_store", "new_name", b"new_name", "partial", b"partial", "topic", b"topic", "topic_id", b"topic_id", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__at_ms: _TypeAlias = _typing.Literal["at_ms"]  # noqa: Y015
     _WhichOneofArgType__at_ms: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms"]  # noqa: Y015

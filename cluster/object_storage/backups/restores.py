@@ -33,6 +33,11 @@ async def restore(
         if request.topic:
             points = await _points_of_topic(catalog, url, points, request)
         point, saved = await _choose(catalog, url, points, request, node.metadata.image.restore.key)
+        if _loses_protection(node, saved) and not request.allow_insecure:
+            raise InvalidRequestError(
+                f"cluster {point.cluster_id} checked ACLs, but this cluster has no authorizer, so every client could "
+                "read the restored records: set authorizer.class.name=standard on its nodes, or add --allow-insecure"
+            )
         await store_check.check_readable(url, point.key)
         losses = await catalog.known_losses(url, point, request.topic)
         change = RestoreMetadata(
@@ -80,11 +85,15 @@ def _warnings(
             "It may hold parts of transactions, and groups may miss records."
             + ("" if topic else " Group offsets are lowered to the restored ends.")
         )
-    if saved.has_authorizer and not node.config.authorizer_class_name:
+    if _loses_protection(node, saved):
         yield (
             "WARNING: the source checked ACLs, but this cluster has no authorizer.class.name: every client can read "
             "the restored records (docs/guides/authorization.md)."
         )
+
+
+def _loses_protection(node: StorageDependencies, saved: SavedMetadata) -> bool:
+    return saved.has_authorizer and not node.config.authorizer_class_name
 
 
 async def _free_bytes(node: StorageDependencies, peers: StoragePeers) -> dict[int, int]:

@@ -34,6 +34,14 @@ KeepInStore = Annotated[
         help="Serve records from the object store without downloading them. The store then has the only copy.",
     ),
 ]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Check and describe the restore, but change nothing.")]
+AllowInsecure = Annotated[
+    bool,
+    typer.Option(
+        "--allow-insecure",
+        help="Restore the backup of a cluster that checked ACLs into one that does not, where anybody can read it.",
+    ),
+]
 
 
 def restore(
@@ -47,9 +55,8 @@ def restore(
     topic_id: Annotated[str, typer.Option(metavar="ID", help="Which topic to restore, if several had that name.")] = "",
     partial: Partial = None,
     keep_in_store: KeepInStore = False,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Check and describe the restore, but change nothing.")
-    ] = False,
+    allow_insecure: AllowInsecure = False,
+    dry_run: DryRun = False,
     no_wait: Annotated[bool, typer.Option("--no-wait", help="Return as soon as the topics exist.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
@@ -82,6 +89,7 @@ def restore(
                     topic_id=topic_id,
                     partial=partial,
                     keep_in_store=keep_in_store,
+                    allow_insecure=allow_insecure,
                 )
         except BrokerError as error:
             if topic and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:

@@ -41,6 +41,7 @@ def test_keys_are_private_and_existing_files_are_kept(tmp_path: Path) -> None:
     folder = tmp_path / "certs"
     assert certs(f"create --dir {folder} --nodes 1 --client anna --cluster shop").exit_code == 0
     modes = {each.name: stat.S_IMODE(each.stat().st_mode) for each in (folder, *folder.iterdir())}
+    del modes[".gitignore"]
     assert modes == {"certs": 0o700, "ca.pem": 0o644, "peer-ca.pem": 0o644} | dict.fromkeys(
         ("ca.key", "peer-ca.key", "node1.pem", "peer1.pem", "client-anna.pem"), 0o600
     )

@@ -189,7 +189,11 @@ async def test_a_restore_warns_if_records_lose_their_protection() -> None:
             notes = (await source.restore(topic=TOPIC, new_name=name, validate_only=True)).notes
             assert ("DENY User:eve" in "".join(notes), "authorizer" in "".join(notes)) == (warns, False)
         async with backed_up_cluster(seed=2, stores=source.stores) as cluster:
-            assert "has no authorizer" in "".join((await cluster.restore()).notes)
+            for topic in ("", TOPIC):
+                with pytest.raises(OttlaError, match=r"has no authorizer.*--allow-insecure"):
+                    await cluster.restore(topic=topic)
+            assert cluster.broker.image.topic(TOPIC) is None
+            assert "has no authorizer" in "".join((await cluster.restore(allow_insecure=True)).notes)
 
 
 async def test_a_store_inside_a_data_directory_is_refused() -> None:

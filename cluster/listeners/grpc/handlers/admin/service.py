@@ -672,6 +672,7 @@ class GrpcAdmin:
             topic_id,
             partial,
             request.keep_in_store,
+            request.allow_insecure,
         )
         caller, resource = call.caller, f"topic:{new_name or topic}" if topic else "cluster:"
         origin = f"{topic or 'everything'} from {url}"
