@@ -8,10 +8,11 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import NamedTuple, NoReturn, Protocol
+from uuid import UUID
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
 from ottla.cluster.coordination.shard import CoordinatorShard
-from ottla.cluster.errors import UnknownTopicOrPartitionError
+from ottla.cluster.errors import TopicRecreatedError, UnknownTopicOrPartitionError
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.groups.coordinator import Coordinator
@@ -242,7 +243,7 @@ class GroupService:
                     if transactional is not None:
                         self._authorizer.authorize(caller, "TxnOffsetCommit", TOPIC, topic.name)
                     offsets[topic_partition] = self._committed_offset(
-                        topic_partition, partition, request.retention_time_ms
+                        topic_partition, topic.topic_id, partition, request.retention_time_ms
                     )
                 except OttlaError as error:
                     codes[topic_partition] = error.code
@@ -277,11 +278,17 @@ class GroupService:
         return OffsetCommitResponse(topics=tuple(topics))
 
     def _committed_offset(
-        self, topic_partition: OffsetPartition, request: OffsetCommitRequestPartition, retention_ms: int
+        self,
+        topic_partition: OffsetPartition,
+        topic_id: UUID | None,
+        request: OffsetCommitRequestPartition,
+        retention_ms: int,
     ) -> CommittedOffset:
         topic = self._metadata.image.topics_by_name.get(topic_partition.topic)
         if topic is None or topic_partition.partition not in topic.partitions:
             raise _unknown_partition_error(topic_partition)
+        if topic_id not in (None, topic.topic_id):
+            raise TopicRecreatedError(f"the topic {topic.name} was deleted and created again: read it from its start")
         metadata = request.committed_metadata or ""
         limit = self._settings.current().offset_metadata_max_bytes
         if len(metadata.encode()) > limit:

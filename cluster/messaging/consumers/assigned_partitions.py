@@ -125,8 +125,16 @@ class AssignedPartitions:
             )
             if self._node.authorizer.enabled and not self._may_read(source.topic):
                 continue
+            self._commits.topic_ids[source.topic] = partition.topic_id
             owner = NodePartitionOwner(
-                source, self._member_id, self._records, self._commits, self._logs, self._node, latest=self.latest
+                source,
+                partition.topic_id,
+                self._member_id,
+                self._records,
+                self._commits,
+                self._logs,
+                self._node,
+                latest=self.latest,
             )
             worker = PartitionWorker(source, self._settings, owner, self._logs, self._dead_letters, self._clock)
             self._workers[partition] = worker
@@ -199,7 +207,8 @@ class AssignedPartitions:
 
     async def _stop_reading(self, partition: MemberPartition, max_wait_s: float) -> None:
         worker, task = self._workers[partition], self._worker_tasks[partition]
-        committed = await worker.leave(max_wait_s)
+        # No acknowledgement counts for a deleted topic, and a new one with its name waits for this.
+        committed = await worker.leave(max_wait_s if self._topic(partition.topic_id) else 0)
         task.cancel()
         await wait_for_futures((task,))
         del self._workers[partition], self._worker_tasks[partition]

@@ -1,7 +1,8 @@
 """Sends the requests of the group members that this node hosts to their coordinators."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
+from uuid import UUID
 
 import msgspec
 
@@ -60,6 +61,8 @@ class _CoordinatorQuery(msgspec.Struct, frozen=True, array_like=True):
     positions: tuple[MemberRef, Sequence[tuple[str, int]]] | None = None
     commit: tuple[MemberRef, Sequence[PartitionOffset]] | None = None
     seen: int = -1
+    topic_ids: Mapping[str, UUID] = {}
+    """For `commit`: the topics that were read, by name."""
 
     @property
     def group(self) -> str:
@@ -74,6 +77,8 @@ class _CoordinatorAnswer(msgspec.Struct, frozen=True, array_like=True):
     heartbeat: ConsumerGroupHeartbeatResponse | None = None
     positions: Sequence[PartitionOffset] = ()
     codes: Sequence[int] = ()
+    seen: int = -1
+    """For `heartbeat`: the metadata offset of the coordinator."""
 
 
 ASK_COORDINATOR: RpcMethod[_CoordinatorQuery, _CoordinatorAnswer] = RpcMethod(
@@ -103,11 +108,15 @@ class GroupCoordinatorClient:
     ) -> ConsumerGroupHeartbeatResponse:
         """Send a member's heartbeat, which the coordinator answers once it has applied the metadata offset `seen`.
 
-        Raises the errors of `RpcEndpoint.call_target`.
+        This node knows the assigned topics afterwards, unless they were deleted. Raises the errors of
+        `RpcEndpoint.call_target`.
         """
         query = _CoordinatorQuery(caller, heartbeat=(request, client), seen=seen)
         answer = await self._coordinators.call_target(query, max_wait_s)
         assert answer.heartbeat is not None
+        assignment, known = answer.heartbeat.assignment, self._metadata.image.topics_by_id
+        if assignment is not None and any(topic.topic_id not in known for topic in assignment.topic_partitions):
+            await self._metadata.applied(answer.seen)
         return answer.heartbeat
 
     async def positions(
@@ -118,10 +127,15 @@ class GroupCoordinatorClient:
         return (await self._coordinators.call_target(query, max_wait_s)).positions
 
     async def commit(
-        self, caller: Caller, member: MemberRef, positions: Sequence[PartitionOffset], max_wait_s: float
+        self,
+        caller: Caller,
+        member: MemberRef,
+        positions: Sequence[PartitionOffset],
+        max_wait_s: float,
+        topic_ids: Mapping[str, UUID],
     ) -> Sequence[int]:
         """Commit positions and return a Kafka error code for each. Raises the errors of `heartbeat`."""
-        query = _CoordinatorQuery(caller, commit=(member, positions))
+        query = _CoordinatorQuery(caller, commit=(member, positions), topic_ids=topic_ids)
         return (await self._coordinators.call_target(query, max_wait_s)).codes
 
     async def handle_rpc(self, query: _CoordinatorQuery) -> _CoordinatorAnswer:
@@ -130,12 +144,13 @@ class GroupCoordinatorClient:
         if query.heartbeat is not None:
             request, client = query.heartbeat
             await self._metadata.applied(query.seen)
-            return _CoordinatorAnswer(heartbeat=await self._groups.consumer_heartbeat(caller, request, client))
+            heartbeat = await self._groups.consumer_heartbeat(caller, request, client)
+            return _CoordinatorAnswer(heartbeat=heartbeat, seen=self._metadata.image.offset)
         if query.positions is not None:
             member, partitions = query.positions
             return _CoordinatorAnswer(positions=self._positions(caller, member, partitions))
         if query.commit is not None:
-            return _CoordinatorAnswer(codes=await self._commit(caller, *query.commit))
+            return _CoordinatorAnswer(codes=await self._commit(caller, *query.commit, query.topic_ids))
         return _CoordinatorAnswer()
 
     def _positions(
@@ -157,7 +172,9 @@ class GroupCoordinatorClient:
             for topic_partition, committed in offsets.items()
         ]
 
-    async def _commit(self, caller: Caller, member: MemberRef, positions: Sequence[PartitionOffset]) -> Sequence[int]:
+    async def _commit(
+        self, caller: Caller, member: MemberRef, positions: Sequence[PartitionOffset], topic_ids: Mapping[str, UUID]
+    ) -> Sequence[int]:
         topics: dict[str, list[OffsetCommitRequestPartition]] = {}
         yield_budget = YieldBudget()
         for topic, partition, offset, metadata in positions:
@@ -174,7 +191,7 @@ class GroupCoordinatorClient:
                 generation_id_or_member_epoch=member.epoch,
                 member_id=member.member_id,
                 topics=tuple(
-                    OffsetCommitRequestTopic(name=name, partitions=tuple(partitions))
+                    OffsetCommitRequestTopic(name=name, topic_id=topic_ids.get(name), partitions=tuple(partitions))
                     for name, partitions in topics.items()
                 ),
             ),

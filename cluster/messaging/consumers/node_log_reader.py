@@ -1,10 +1,12 @@
 """Reads one partition continuously for a group, and skips records that were deleted meanwhile."""
 
 from collections.abc import Callable, Sequence
+from uuid import UUID
 
 from ottla.cluster.messaging.consumers.batch_read import READ_BYTES, WAIT_MS, BatchRead
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.lost_records import LostRecords
 from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, ReadBatches
 from ottla.common.node_log import get_logger
@@ -33,9 +35,14 @@ class NodeLogReader:
         lost: LostRecords | None = None,
         read_bytes: int = READ_BYTES,
         *,
+        topic_id: UUID | None = None,
         on_deleted: Callable[[range], None] | None = None,
     ) -> None:
-        """Without `start`, reading begins at the first record. `on_deleted` gets the offsets that are skipped."""
+        """Without `start`, reading begins at the first record. `on_deleted` gets the offsets that are skipped.
+
+        With `topic_id`, it never reads a new topic with the same name.
+        """
+        self._continuation = None if topic_id is None else Continuation(topic_id)
         self._on_deleted = on_deleted
         self._node = dependencies
         self._lost = lost
@@ -76,11 +83,13 @@ class NodeLogReader:
                 await self._lost.until_readable(self._topic, self._partition, self._next)
             # The first read does not wait, so that it also finds the end of a partition without new records.
             wait_ms = 0 if self._end is None else WAIT_MS
-            read = ReadBatches(self._topic, self._partition, self._next, self._read_bytes, wait_ms)
+            read = ReadBatches(self._topic, self._partition, self._next, self._read_bytes, wait_ms, self._continuation)
             try:
                 fetched = await BatchRead(self._node, read).fetch_batches()
             except OttlaError as error:
-                if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
+                if error.code == ErrorCode.INCONSISTENT_TOPIC_ID:
+                    raise LogTruncatedError(f"the topic {self._topic} was deleted and created again") from None
+                if error.code not in (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.POSITION_OUT_OF_RANGE):
                     raise
                 # The next records were deleted, by retention or on request.
                 await self._skip_deleted(self._next)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
+from uuid import UUID
 
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
@@ -160,19 +161,15 @@ class NodeLogs:
         answer = await self._node.leaders.call(GetOffsetRange(topic, partition, closed_at=closed_at))
         return answer.start, answer.end
 
-    async def stable_end(self, topic: str, partition: int) -> int:
-        """Return the last stable offset."""
-        return (await self._node.leaders.call(GetOffsetRange(topic, partition, stable=True))).end
-
     def follow(self, topic: str, partition: int, start: int | None = None) -> NodeLogReader:
         """Return a reader for a retry log that starts at an offset, or at the first record."""
         return NodeLogReader(self._node, topic, partition, start, self._lost, RETRY_LOG_READ_BYTES)
 
     def follow_source(
-        self, topic: str, partition: int, start: int, on_deleted: Callable[[range], None]
+        self, topic: str, topic_id: UUID, partition: int, start: int, on_deleted: Callable[[range], None]
     ) -> NodeLogReader:
         """Return a reader for a partition that a group consumes."""
-        return NodeLogReader(self._node, topic, partition, start, self._lost, on_deleted=on_deleted)
+        return NodeLogReader(self._node, topic, partition, start, self._lost, topic_id=topic_id, on_deleted=on_deleted)
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
         """Delete the records before an offset."""

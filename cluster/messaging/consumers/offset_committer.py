@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Collection, Sequence
+from uuid import UUID
 
 from ottla.cluster.messaging.consumers.group_coordinator_client import (
     GroupCoordinatorClient,
@@ -52,6 +53,8 @@ class OffsetCommitter:
         """The acknowledgements of each claimed partition, in the order of their arrival."""
         self._acked: list[str] = []
         self._lost: list[str] = []
+        self.topic_ids: dict[str, UUID] = {}
+        """The assigned topics. A member gives up a deleted topic before it gets a new one with the same name."""
 
     def schedule_commit(self) -> None:
         """Schedule a commit because positions may have changed."""
@@ -155,7 +158,8 @@ class OffsetCommitter:
             self._changed.set()
 
     async def _commit(self, positions: Sequence[PartitionOffset]) -> Sequence[int]:
-        return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S)
+        topic_ids = {position.topic: self.topic_ids[position.topic] for position in positions}
+        return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S, topic_ids)
 
     def _confirm_acks(self, partition: Dispatcher, count: int) -> None:
         """Report the first acknowledgements of a partition. Later ones have arrived during the commit."""

@@ -1,22 +1,30 @@
 """A consumer's ownership of one partition."""
 
 from contextlib import AbstractAsyncContextManager
+from uuid import UUID
 
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, ReadStart
+from ottla.cluster.services.offsets import OffsetQuery
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import Executor
 
 
 class NodePartitionOwner:
-    """Lets a partition worker read and commit through this node; implements `PartitionOwner`."""
+    """Lets a partition worker read and commit through this node; implements `PartitionOwner`.
+
+    Reads and commits name the topic's id. A new topic with the same name has other records at the same offsets.
+    """
 
     def __init__(
         self,
         source: SourcePartition,
+        topic_id: UUID,
         member_id: str,
         records: OutstandingRecords,
         commits: OffsetCommitter,
@@ -27,6 +35,7 @@ class NodePartitionOwner:
     ) -> None:
         """A group without a position starts at the end with `latest`, and otherwise at the first record."""
         self._source = source
+        self._topic_id = topic_id
         self.member_id = member_id
         self._records = records
         self._commits = commits
@@ -42,16 +51,17 @@ class NodePartitionOwner:
         """Return the position to start from, and whether the group has committed it."""
         _, topic, partition = self._source
         position = await self._commits.fetch_committed(topic, partition)
-        if position is not None and position[0] <= await self._logs.end(topic, partition):
+        query = OffsetQuery.LATEST if self._latest else OffsetQuery.EARLIEST
+        start = ReadStart(query, -1, Continuation(self._topic_id), self._node.metadata_view.image.offset)
+        offsets = await self._node.leaders.call(GetOffsetRange(topic, partition, read_start=start))
+        if position is not None and position[0] <= offsets.end:
             return position, True
-        # The group is new, or the topic was recreated with the same name.
-        find_start = self._logs.stable_end if self._latest else self._logs.start
-        return (await find_start(topic, partition), ""), False
+        # The group is new, or the log was truncated.
+        return (offsets.start, ""), False
 
     async def topic_id(self) -> str:
-        """Return the id of the topic, which changes when the topic is recreated."""
-        topic = self._node.metadata_view.image.topics_by_name.get(self._source.topic)
-        return str(topic.topic_id) if topic is not None else ""
+        """Return the id of the assigned topic."""
+        return str(self._topic_id)
 
     async def create_retry_log(self) -> None:
         """Create the topic's retry log unless it exists."""
@@ -67,7 +77,8 @@ class NodePartitionOwner:
         def on_deleted(offsets: range) -> None:
             self._records.note_deleted(dispatcher.count_unfinished(offsets))
 
-        reader = self._logs.follow_source(self._source.topic, self._source.partition, offset, on_deleted)
+        _, topic, partition = self._source
+        reader = self._logs.follow_source(topic, self._topic_id, partition, offset, on_deleted)
         return self._records.open_partition(dispatcher, reader)
 
     def close(self) -> None:

@@ -6,9 +6,12 @@ import pytest
 
 from ottla.cluster.messaging.consumers.partition_leader_client import DeleteRecordsBefore
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
+from ottla.kraft.metadata.requests import CreateTopics, DeleteTopics, NewTopic
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.queues import Queue, job_queue, jobs
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 pytestmark = pytest.mark.virtual_time
 
@@ -46,3 +49,22 @@ async def test_a_trim_of_finished_jobs_is_not_reported() -> None:
     async with job_queue(*"abcdef") as queue:
         await trim_after_the_first_and_third_job(queue, 1)
         assert not (await queue.pull_response()).HasField("deleted_records")
+
+
+async def recreate(queue: Queue) -> None:
+    admin = queue.broker().admin
+    await admin.change(ANYBODY, DeleteTopics(names=(TOPIC,)), 5.0)
+    await admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)), 5.0)
+
+
+@pytest.mark.parametrize("seed", seeds(6))
+async def test_no_job_of_a_topic_that_is_created_again_is_skipped(seed: int) -> None:
+    async with job_queue("old 0", "old 1", "old 2", seed=seed) as queue:
+        *_, last = old = await queue.pull(max_records=3, ack_deadline_ms=600_000)
+        await queue.ack(old[:2])
+        await asyncio.sleep(queue.cluster.stream("pause").uniform(0, 5))
+        await recreate(queue)
+        new = [f"new {number}" for number in range(5)]
+        await queue.publish(*new)
+        assert await queue.settle(ack=[last.ack_id]) == [last.ack_id]
+        assert sorted(await queue.work()) == new

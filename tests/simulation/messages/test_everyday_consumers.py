@@ -12,7 +12,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging import consume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.messaging.consumers.batch_read import BatchRead
-from ottla.cluster.messaging.consumers.node_logs import NodeLogs
+from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.retries import topic_names
@@ -106,13 +106,13 @@ async def test_only_a_busy_client_waits_for_its_next_records(
 
 
 async def test_a_new_group_gets_the_records_after_its_assignment(monkeypatch: pytest.MonkeyPatch) -> None:
-    stable_end = NodeLogs.stable_end
+    start_position = NodePartitionOwner.start_position
 
-    async def slow_stable_end(*arguments: Any) -> int:
+    async def slow_start_position(owner: NodePartitionOwner) -> object:
         await asyncio.sleep(1)
-        return await stable_end(*arguments)
+        return await start_position(owner)
 
-    monkeypatch.setattr(NodeLogs, "stable_end", slow_stable_end)
+    monkeypatch.setattr(NodePartitionOwner, "start_position", slow_start_position)
     async with (
         client_with_backlog(3) as client,
         client.stream(start=pb.START_POSITION_LATEST, show_assignments=True) as line,

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
+from uuid import UUID
 
 import pytest
 
@@ -34,6 +35,7 @@ async def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed(cod
     worker = finished_worker()
     changed = asyncio.Event()
     committer = OffsetCommitter(groups, ANYBODY, "g", member, changed)
+    committer.topic_ids["t"] = UUID(int=1)
     committer.add_ack(worker.dispatcher, "ack")
     committer.schedule_commit()
     changed.clear()
@@ -52,6 +54,7 @@ async def test_an_acknowledgement_that_arrives_during_a_commit_waits_for_the_nex
 
     worker = finished_worker()
     committer = OffsetCommitter(Mock(commit=commit), ANYBODY, "g", Mock(), asyncio.Event())
+    committer.topic_ids["t"] = UUID(int=1)
     committer.add_ack(worker.dispatcher, "early")
     committer.schedule_commit()
     running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker]))
@@ -64,7 +67,7 @@ def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
     async def run() -> list[int]:
         stored: list[int] = []
 
-        async def commit(_caller: object, _member: object, positions: Sequence[Any], _wait_s: float) -> Sequence[int]:
+        async def commit(_caller: object, _member: object, positions: Sequence[Any], *_: object) -> Sequence[int]:
             await asyncio.sleep(5 if positions[0].offset == 1 else 0)
             stored.append(positions[0].offset)
             return [0]
@@ -72,6 +75,7 @@ def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
         groups: Any = SimpleNamespace(commit=commit)
         member: Any = SimpleNamespace(ref=None)
         committer = OffsetCommitter(groups, ANYBODY, "g", member, asyncio.Event())
+        committer.topic_ids["t"] = UUID(int=1)
         committer.schedule_commit()
         running = asyncio.get_running_loop().create_task(committer.run_offset_commits([finished_worker()]))
         await asyncio.sleep(1)
@@ -100,6 +104,7 @@ async def test_commits_follow_each_other_sooner_if_clients_wait(
 
     worker, groups = finished_worker(), Mock(commit=AsyncMock(side_effect=commit))
     committer = OffsetCommitter(groups, ANYBODY, "g", Mock(), asyncio.Event())
+    committer.topic_ids["t"] = UUID(int=1)
     committer.schedule_commit()
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.595):
