@@ -10,7 +10,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import 
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.http.body_budget import BodyBudget
-from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
+from ottla.cluster.listeners.http.connect import CALLS_MAX, ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_pages
 from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage, StartupPage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
@@ -26,6 +26,7 @@ from ottla.cluster.node.node_console import NodeConsole
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.node.platform import HostMember
+from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.cluster.settings.endpoints import Endpoint
@@ -106,7 +107,9 @@ class HttpEndpoints:
             broker.messaging.publish, broker.clock, self.counters.requests, broker.messaging.delays, lease=broker.lease
         )
         atomic = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, self.counters.requests, broker.lease)
-        pull = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, self.counters.traffic)
+        # Idle workers leave half of the calls to the others.
+        waiting = SharedLimit(CALLS_MAX // 2)
+        pull = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, self.counters.traffic, waiting)
         calls = {
             "Publish": UnaryCall(publish.publish),
             "PublishAtomic": UnaryCall(atomic.publish),

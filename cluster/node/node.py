@@ -198,7 +198,9 @@ class Node:
             if self._config.console_enable:
                 http.console.events = NodeEvents(broker, self._process, self._access.audit if self._access else None)
                 memory = self._request_memory
-                for_consoles = grpc_services(broker, PEER, http.counters.requests, services.log_dir, memory)
+                for_consoles = grpc_services(
+                    broker, PEER, http.counters.requests, services.log_dir, memory, self._streams
+                )
                 steps = Dispatcher(broker.authorizer, broker.quotas, memory, self._streams)
                 logins = ForwardedLogins(network.grpc)
                 network.grpc.add_generic_rpc_handlers(rpc_handlers(for_consoles, steps, logins))
@@ -258,7 +260,12 @@ class Node:
             running = tasks.create_task(lifecycle.run_broker())
             for listener in node_listeners.grpc:
                 grpc = grpc_services(
-                    broker, listener.endpoint.name, counters.requests, services.log_dir, self._request_memory
+                    broker,
+                    listener.endpoint.name,
+                    counters.requests,
+                    services.log_dir,
+                    self._request_memory,
+                    self._streams,
                 )
                 steps = Dispatcher(broker.authorizer, broker.quotas, self._request_memory, self._streams, metrics)
                 await listener.start(grpc, steps)
@@ -362,7 +369,12 @@ class Node:
 
 
 def grpc_services(
-    broker: Broker, listener: str, requests: RequestDurations, log_dir: LogDirService, memory: RequestMemory
+    broker: Broker,
+    listener: str,
+    requests: RequestDurations,
+    log_dir: LogDirService,
+    memory: RequestMemory,
+    streams: StreamLimiter | None = None,
 ) -> GrpcServices:
     """Create the gRPC services of a broker for one listener."""
     errors, unsent = PartitionErrors(broker.metadata, listener), SendBudget.of(broker.config.for_listener(listener))
@@ -406,7 +418,13 @@ def grpc_services(
         publish,
         GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests, broker.lease),
         GrpcPublishConditional(publish, broker.messaging.conditional),
-        GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
+        GrpcPull(
+            broker.messaging.pulls,
+            broker.admin,
+            broker.authorizer,
+            broker.environment.counters.traffic,
+            streams.waiting_pulls if streams else None,
+        ),
         GrpcConsume(
             broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic, unsent
         ),

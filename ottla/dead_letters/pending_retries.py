@@ -39,7 +39,7 @@ class PendingRetry(NamedTuple):
     @property
     def state(self) -> str:
         """One of running, blocked (until its dead letter is redriven or discarded), outage and waiting."""
-        if self.tries.how in (RUNNING, ALONE):
+        if self.tries.how in (RUNNING, ALONE) or self.tries.lease:
             return RUNNING
         if self.tries.due_ms >= NEVER_MS:
             return "blocked"

@@ -272,8 +272,7 @@ class ActionWriter:
             case SendToDeadLetters(offset, tries, _, follows, unwanted):
                 reason = self.reasons.get(offset) or _reason(tries.reason, follows=follows, unwanted=unwanted)
                 record = self._buffered.by_offset.get(offset) or await self.fetch(offset)
-                if not follows and not reason.exception:
-                    # The caller has logged an exception.
+                if not follows:
                     self._limited_log.write_given_up(offset, tries.calls, reason)
                 reason = reason._replace(attempts=tries.calls)
                 return await self._dead_letters.send_to_dead_letters(self._source, record, reason, self._topic_id)

@@ -32,8 +32,8 @@ from ottla.records.record import Record
 from ottla.retries.action_writer import ActionWriter, ClaimedPartition, read_copy
 from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core.actions import HandlerCall
-from ottla.retries.core.attempts import STORE_OUTAGE
-from ottla.retries.core.dead_letter_records import FailureReason
+from ottla.retries.core.attempts import STORE_OUTAGE, Attempts
+from ottla.retries.core.dead_letter_records import EXPIRED, FailureReason
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.expiry import expires_at_ms
 from ottla.retries.core.finished_offsets import encode, is_reset
@@ -57,8 +57,7 @@ REASON_MAX = 500
 """The length of the text in the retry log that says why a record failed."""
 KEY_SHOWN = 40
 WAITING_BYTES = 1200
-"""The memory for one record in the retry log, without its key."""
-EXPIRED = FailureReason(message="its time to live has passed", non_retryable=True)
+"""The memory for one record in the retry log, without its key and the reason of its failure."""
 
 
 class DispatchSettings(NamedTuple):
@@ -122,6 +121,7 @@ class Dispatcher:
         self.has_memory = True
         """Whether the caller has memory for more records."""
         self._woken_ms = self._awaited_ms = self._hot_key_check_ms = 0
+        self._longest_reason = 0
         self._changed = asyncio.Event()
         self._writer: ActionWriter
         self._calls: PartitionCalls | None = None
@@ -205,6 +205,8 @@ class Dispatcher:
     def begin_call(self) -> HandlerCall | None:
         """Return the next call of a handler; None if every record has to wait: see `wait`."""
         run = self._engine.begin_call(self._clock.now_ms())
+        while run is not None and run.attempt > 1 and self.end_if_done(run.offset):
+            run = self._engine.begin_call(self._clock.now_ms())
         if self._engine.has_actions:
             self._writer.wake()
         return run
@@ -257,6 +259,50 @@ class Dispatcher:
             # The key's next record is due at a time that `wait` does not know.
             self._changed.set()
 
+    def on_late_success(self, offset: int, attempt: int) -> bool:
+        """Report that a call has succeeded after it had ended. Returns False if that does not finish the record."""
+        is_finished = self._engine.on_late_success(offset, attempt)
+        self._writer.release_if_stored(offset)
+        self._changed.set()
+        return is_finished
+
+    def end_if_done(self, offset: int) -> bool:
+        """End a call if an earlier one has had a late success, and return whether it has."""
+        if is_done := self._engine.is_done(offset):
+            self._skip(offset)
+        return is_done
+
+    def _skip(self, offset: int) -> None:
+        self._engine.on_skip(offset)
+        self.buffered.release((offset,))
+        self._signal_change()
+
+    def on_hand_over(self, offset: int, lease: str, left_ms: int) -> None:
+        """Leave a running call to the next owner, which waits for its result for `left_ms`."""
+        self._engine.on_hand_over(offset, lease, self._clock.now_ms() + left_ms)
+        self._signal_change()
+
+    def take_leased(self) -> dict[int, Attempts]:
+        """Return the calls that the last owner has handed over. Call it after `claim` and after each `feed`."""
+        return self._engine.take_leased()
+
+    def resume_call(self, offset: int, leased: Attempts) -> tuple[Record, int] | None:
+        """Continue a call from `take_leased`, if possible. Returns its record and the milliseconds that it has left.
+
+        The client has the record, so one that is not in memory is not read: only its offset and key are returned.
+        """
+        now_ms = self._clock.now_ms()
+        if self._engine.resume_call(offset, leased, now_ms) is None:
+            return None
+        key = self._engine.key_of(offset)
+        record = self.buffered_record(offset) or Record(offset, 0, key if isinstance(key, bytes) else None, None, ())
+        return record, max(0, leased.due_ms - now_ms)
+
+    @property
+    def knows_earlier_calls(self) -> bool:
+        """Whether all records were fed for which earlier owners have logged a call."""
+        return self._engine.knows_earlier_calls
+
     def expire(self, record: Record, run: HandlerCall) -> bool:
         """End a call whose record has expired, and return whether it has. A redriven record never expires."""
         expiry_ms = expires_at_ms(record.headers)
@@ -265,9 +311,7 @@ class Dispatcher:
         if self._settings.dead_letter_expired:
             self.on_failure(run.offset, EXPIRED, Failure(non_retryable=True))
         else:
-            self._engine.on_skip(run.offset)
-            self.buffered.release((run.offset,))
-            self._signal_change()
+            self._skip(run.offset)
         return True
 
     def give_up_placeholder(self, record: Record) -> bool:
@@ -280,11 +324,12 @@ class Dispatcher:
         return reason is not None
 
     def on_failure(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
-        """Report that handling a record failed. Returns when the next attempt is due, None if the record is given
-        up.
-        """
+        """Report that handling a record failed. Returns when the next attempt is due, None if there is none."""
+        if self.end_if_done(offset):
+            return None
         was_outage = self._health.has_outage
         failure = failure._replace(reason=str(reason)[:REASON_MAX])
+        self._longest_reason = max(self._longest_reason, len(failure.reason.encode(errors="replace")))
         next_ms = None
         if self._engine.on_failure(offset, failure, self._clock.now_ms()):
             self._writer.reasons[offset] = reason
@@ -333,8 +378,9 @@ class Dispatcher:
 
     def on_cancel(self, offset: int) -> None:
         """Report that a record was not handled, and that this does not count as an attempt."""
-        self._engine.on_cancel(offset)
-        self._signal_change()
+        if not self.end_if_done(offset):
+            self._engine.on_cancel(offset)
+            self._signal_change()
 
     def on_abandon(self, offset: int, reason: FailureReason, *, alone: bool, max_attempts: int = 0) -> None:
         """Report that a record's consumer ended without a result for it.
@@ -343,13 +389,20 @@ class Dispatcher:
             alone: The consumer had no other record.
             max_attempts: As in `Failure`.
         """
-        if self._engine.on_abandon(offset, self._clock.now_ms(), alone=alone, max_attempts=max_attempts):
+        if self.end_if_done(offset):
+            return
+        now_ms = self._clock.now_ms()
+        if self._engine.on_abandon(offset, now_ms, alone=alone, max_attempts=max_attempts, reason=str(reason)):
             self._writer.reasons[offset] = reason
         self._signal_change()
 
     def must_be_delivered_alone(self, offset: int, max_attempts: int) -> bool:
         """Return what `HandlerCall.alone` would be for a running record if it had `max_attempts` attempts."""
         return self._engine.must_be_delivered_alone(offset, max_attempts)
+
+    def last_failure(self, offset: int) -> str:
+        """Return why the previous call of a running record has failed; "" if that is unknown. Not for first calls."""
+        return self._engine.attempts_of(offset).reason
 
     def has_waited_only_for_store(self, offset: int) -> bool:
         """Return whether a record that has failed has used no attempt, because its large value was unreachable."""
@@ -382,7 +435,7 @@ class Dispatcher:
     @property
     def waiting_bytes(self) -> int:
         """The memory for tracking the records in the retry log. Their values stay on disk, but not their keys."""
-        return self._engine.waiting_for_retry * WAITING_BYTES + self._engine.key_bytes
+        return self._engine.waiting_for_retry * (WAITING_BYTES + self._longest_reason) + self._engine.key_bytes
 
     @property
     def room(self) -> int:

@@ -2,6 +2,7 @@
 
 import logging
 
+from ottla.retries.core.dead_letter_records import EXPIRED, FailureReason
 from ottla.retries.ports import DueClock
 
 log = logging.getLogger("ottla")
@@ -30,13 +31,14 @@ class RecordLogLines:
         if self._written <= LINES_MAX:
             log.log(level, "%s: " + text, self._about, *details)
 
-    def write_given_up(self, offset: int, attempts: int, reason: object) -> None:
-        """Write that a record is given up. An app never leaves this line out."""
+    def write_given_up(self, offset: int, attempts: int, reason: FailureReason) -> None:
+        """Write that a record is given up. An app never leaves this line out, unless it has logged an exception."""
         text = "the record at %d is given up after %d attempts: %s"
-        if self._in_app:
+        if not self._in_app:
+            # A client's message may quote the record, which does not belong in a node's log.
+            self.write(logging.ERROR, text, offset, attempts, reason.exception or reason.message)
+        elif reason == EXPIRED or not reason.exception:
             log.log(logging.ERROR, "%s: " + text, self._about, offset, attempts, reason)
-        else:
-            self.write(logging.ERROR, text, offset, attempts, reason)
 
     def report_omitted(self, *, is_last: bool) -> None:
         """Write how many lines were left out, if their minute is over.

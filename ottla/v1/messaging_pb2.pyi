@@ -612,8 +612,11 @@ class Subscription(_message.Message):
     start: Global___StartPosition.ValueType
     order: Global___DeliveryOrder.ValueType
     max_outstanding_records: _builtins.int
-    """Limits unacknowledged records, as does max_outstanding_bytes; no other flow control. 0: 1,000 records, 4 MiB."""
+    """Limits unacknowledged records. 0: the limit starts at 16, and follows what you ack or nack in about two seconds, up
+    to 1,000. It doubles after each second in which it is reached and you settle nothing.
+    """
     max_outstanding_bytes: _builtins.int
+    """Limits their size. 0: 4 MiB."""
     max_response_bytes: _builtins.int
     """Maximum size of a response. 0: 4,000,000, which every client accepts by default. A larger record counts as
     a failed delivery, and other records continue. Without max_deliveries, the call ends with RESOURCE_EXHAUSTED and
@@ -625,7 +628,7 @@ class Subscription(_message.Message):
     """After this many deliveries without an ack, a record goes to GROUP.dead-letters. 0: never. If a stream ends with
     several records in flight, their `delivery` rises, but they may still be nacked as often as before. When `delivery`
     reaches this limit, the node sends such a record alone, and it becomes a dead letter if that stream ends, too.
-    An outage of your database also uses up attempts: nack with a delay, or set this to 0.
+    An outage of your database also uses up attempts: with the default delays of Nack, 20 last more than ten minutes.
     """
     text: _builtins.bool
     """Use key_text and value_text instead of bytes. Headers get value_text besides value."""
@@ -729,25 +732,61 @@ class Nack(_message.Message):
     ACK_ID_FIELD_NUMBER: _builtins.int
     DELAY_MS_FIELD_NUMBER: _builtins.int
     REJECT_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
     ack_id: _builtins.str
     delay_ms: _builtins.int
-    """Delay before the record is delivered again. 0: at once. Later records of its key wait for it."""
+    """Delay before the record is delivered again. Later records of its key wait for it. 0: a second after the first
+    delivery, and twice as long after each further one, up to a minute; jitter takes off up to a fifth. 1: at once.
+    """
     reject: _builtins.bool
     """Do not deliver it again: make it a dead letter."""
+    @_builtins.property
+    def reason(self) -> Global___FailureReason:
+        """Appears in the next delivery, in the list of retries, and in the dead letter."""
+
     def __init__(
         self,
         *,
         ack_id: _builtins.str = ...,
         delay_ms: _builtins.int = ...,
         reject: _builtins.bool = ...,
+        reason: Global___FailureReason | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["reason", b"reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_id", b"ack_id", "delay_ms", b"delay_ms", "reject", b"reject"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_id", b"ack_id", "delay_ms", b"delay_ms", "reason", b"reason", "reject", b"reject"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Nack: _TypeAlias = Nack  # noqa: Y015
+
+@_typing.final
+class FailureReason(_message.Message):
+    """Why a delivery has failed. Longer texts are cut, so you can pass any error."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """A short name such as CardDeclined, of at most 100 characters; spaces become underscores. If the consumer gave none,
+    it is Nacked, Rejected, DeadlineMissed, StreamEnded, TooLarge or Expired.
+    """
+    message: _builtins.str
+    """A dead letter keeps 1,000 characters. While the record waits, name and message keep 500 together."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        message: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FailureReason: _TypeAlias = FailureReason  # noqa: Y015
 
 @_typing.final
 class ReceivedRecord(_message.Message):
@@ -758,6 +797,7 @@ class ReceivedRecord(_message.Message):
     RECORD_FIELD_NUMBER: _builtins.int
     ACK_ID_FIELD_NUMBER: _builtins.int
     DELIVERY_FIELD_NUMBER: _builtins.int
+    LAST_FAILURE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     ack_id: _builtins.str
@@ -766,6 +806,10 @@ class ReceivedRecord(_message.Message):
     """The number of this delivery, counted from 1, as far as it is known."""
     @_builtins.property
     def record(self) -> _log_pb2.Record: ...
+    @_builtins.property
+    def last_failure(self) -> Global___FailureReason:
+        """Why the previous delivery has failed. Absent in the first one, and if it is unknown, as after a crash."""
+
     def __init__(
         self,
         *,
@@ -774,10 +818,11 @@ class ReceivedRecord(_message.Message):
         record: _log_pb2.Record | None = ...,
         ack_id: _builtins.str = ...,
         delivery: _builtins.int = ...,
+        last_failure: Global___FailureReason | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["last_failure", b"last_failure", "record", b"record"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_id", b"ack_id", "delivery", b"delivery", "partition", b"partition", "record", b"record", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_id", b"ack_id", "delivery", b"delivery", "last_failure", b"last_failure", "partition", b"partition", "record", b"record", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -874,11 +919,12 @@ class PullRequest(_message.Message):
     START_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     max_records: _builtins.int
-    """0 means 100."""
+    """0 means 1; at most 10,000. All records of a call have the same deadline."""
     max_wait_ms: _builtins.int
     """How long to wait for the first record. 0: 20,000; at most 50,000. The call's deadline shortens it.
     The response is empty only if the node has read the partitions and found nothing. If it cannot read them within
-    this time, or within 5 s if that is longer, the call ends with UNAVAILABLE.
+    this time, or within 5 s if that is longer, the call ends with UNAVAILABLE. So does a call that finds
+    nothing while too many others are waiting at the node.
     """
     ack_deadline_ms: _builtins.int
     """After this time without an acknowledgement the record is delivered to another consumer. 0: 30,000."""
@@ -968,12 +1014,18 @@ class AcknowledgeRequest(_message.Message):
     EXTEND_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     @_builtins.property
-    def ack(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def ack(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Finishes these records, also after their deadline. If one was leased again, the next record of its key waits until
+        that lease has ended.
+        """
+
     @_builtins.property
-    def nack(self) -> _containers.RepeatedCompositeFieldContainer[Global___Nack]: ...
+    def nack(self) -> _containers.RepeatedCompositeFieldContainer[Global___Nack]:
+        """After the deadline, a nack changes nothing."""
+
     @_builtins.property
     def extend(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Restarts the deadline of these records."""
+        """Restarts the deadline of these records, unless it has passed."""
 
     def __init__(
         self,
@@ -998,7 +1050,9 @@ class AcknowledgeResponse(_message.Message):
     ACK_LOST_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def ack_lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """These came too late: the records have been or will be delivered to another consumer."""
+        """The ids in `extend` whose lease has ended, and those in `ack` that have finished nothing: the record has become a
+        dead letter, the offsets were reset, the topic was created again, or the coordinator has crashed.
+        """
 
     def __init__(
         self,

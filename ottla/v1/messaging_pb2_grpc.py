@@ -140,7 +140,8 @@ class MessagingServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Pull(self, request, context):
-        """Receives records of a group by long polling, without joining the group: for scripts, timers and functions.
+        """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
+        Leases survive a planned stop or move of the group's coordinator, from metadata level 8 on.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -68,7 +68,9 @@ class MessagingServiceStub:
     delivered to other members.
     """
     Pull: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PullRequest, _messaging_pb2.PullResponse]
-    """Receives records of a group by long polling, without joining the group: for scripts, timers and functions."""
+    """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
+    Leases survive a planned stop or move of the group's coordinator, from metadata level 8 on.
+    """
     Acknowledge: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]
     """Acknowledges, rejects or extends pulled records."""
 
@@ -112,7 +114,9 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     delivered to other members.
     """
     Pull: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PullRequest, _messaging_pb2.PullResponse]  # type: ignore[assignment]
-    """Receives records of a group by long polling, without joining the group: for scripts, timers and functions."""
+    """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
+    Leases survive a planned stop or move of the group's coordinator, from metadata level 8 on.
+    """
     Acknowledge: _aio.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]  # type: ignore[assignment]
     """Acknowledges, rejects or extends pulled records."""
 
@@ -195,7 +199,9 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _messaging_pb2.PullRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.PullResponse, _abc.Awaitable[_messaging_pb2.PullResponse]]:
-        """Receives records of a group by long polling, without joining the group: for scripts, timers and functions."""
+        """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
+        Leases survive a planned stop or move of the group's coordinator, from metadata level 8 on.
+        """
 
     @_abc_1.abstractmethod
     def Acknowledge(

@@ -5,9 +5,10 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
+from ottla.cluster.messaging.consumers.nacks import BACKOFF
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.retries.core.key_scheduler import HandlerLimits
-from ottla.retries.core.policy import Exponential, Retry
+from ottla.retries.core.policy import Retry
 from ottla.retries.dispatcher import DispatchSettings
 
 NEVER = 2**31
@@ -39,8 +40,8 @@ class ConsumerOptions(NamedTuple):
     priorities: Mapping[str, int] = MappingProxyType({})
     """By topic."""
     dead_letter_expired: bool = False
-    clients_wait: bool = False
-    """Each acknowledgement is a call that waits for its commit, so the pause between commits is shorter."""
+    is_pulled: bool = False
+    """Its records are leased to the clients of Pull."""
 
     def dispatch_settings(self) -> DispatchSettings:
         """Return the settings for dispatchers.
@@ -51,7 +52,7 @@ class ConsumerOptions(NamedTuple):
         return DispatchSettings(
             Retry(
                 self.max_deliveries or NEVER,
-                Exponential("1s", "1m"),
+                BACKOFF,
                 outage_timeout="0s",
                 in_memory=3 if self.by_key else NEVER,
                 in_memory_for="5s" if self.by_key else "8760h",

@@ -1,7 +1,7 @@
 """All consumers that this node runs for its clients."""
 
 import asyncio
-from collections.abc import Coroutine, Iterable
+from collections.abc import Coroutine, Iterable, Sequence
 from typing import Any
 
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
@@ -39,7 +39,9 @@ class ConsumerRegistry:
         self._grace: asyncio.TimerHandle | None = None
         self._has_given_up = False
         self.is_closing = False
-        """Whether this node is stopping and accepts no new consumers."""
+        """Whether this node is stopping and accepts no new clients."""
+        self._streams_have_left = False
+        self.moves_leases = dependencies.moves_leases
         self.on_close: Callbacks[()] = Callbacks()
 
     async def run_consumers(self) -> None:
@@ -76,11 +78,13 @@ class ConsumerRegistry:
 
     def open(self, caller: Caller, options: ConsumerOptions) -> HostedConsumer:
         """Start a consumer, which reads until its `leave`. Raises NotServingError."""
-        self.check_open()
+        if self._streams_have_left or not (options.is_pulled and self.moves_leases()):
+            self.check_open()
         if not self._dependencies.lease.in_service:
             raise NotServingError("this node has no lease from its cluster: try another one")
         consumer = HostedConsumer(self._dependencies, caller, options, self.record_memory)
         self.supervise(self._run(consumer), consumer.member_id)
+        self._consumers[consumer.member_id] = consumer
         return consumer
 
     def check_open(self) -> None:
@@ -89,14 +93,12 @@ class ConsumerRegistry:
             raise NotServingError("this node is stopping: try another one")
 
     async def _run(self, consumer: HostedConsumer) -> None:
-        self._consumers[consumer.member_id] = consumer
         try:
             await consumer.run_consumer()
         finally:
             consumer.ended()
             del self._consumers[consumer.member_id]
-            if not self._consumers:
-                self._left.set()
+            self._left.set()
 
     def service_changed(self, serves: bool) -> None:
         """Start or suspend deliveries when this node gains or loses its lease.
@@ -138,13 +140,20 @@ class ConsumerRegistry:
         """Make all consumers leave their groups; each has `max_wait_s` to acknowledge its outstanding records.
 
         New consumers are refused meanwhile. Otherwise a client that keeps pulling would prevent this node from
-        stopping, and acknowledgements would reach the group's new consumer, which does not know the records.
+        stopping. But those that hand over their leases need only a moment, so they serve until the others have left:
+        no other node can lease their records while this one is the coordinator.
         """
         self.is_closing = True
         self.on_close.run()
-        for consumer in tuple(self._consumers.values()):
+        await self._end([each for each in self._consumers.values() if not each.hands_over_leases], max_wait_s)
+        self._streams_have_left = True
+        await self._end(tuple(self._consumers.values()), max_wait_s)
+
+    async def _end(self, consumers: Sequence[HostedConsumer], max_wait_s: float) -> None:
+        for consumer in consumers:
             consumer.leave(max_wait_s)
-        # A node that has lost its cluster would wait for the timeouts of commits that cannot succeed.
-        while self._consumers and not self._has_given_up:
-            self._left.clear()
-            await self._left.wait()
+        for consumer in consumers:
+            # A node that has lost its cluster would wait for the timeouts of commits that cannot succeed.
+            while self.has(consumer.member_id) and not self._has_given_up:
+                self._left.clear()
+                await self._left.wait()

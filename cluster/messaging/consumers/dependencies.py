@@ -20,6 +20,7 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.clock import Clock
+from ottla.common.formats import LEVEL_8
 from ottla.retries.core.key_scheduler import NEVER_MS
 
 
@@ -42,6 +43,10 @@ class ConsumerDependencies(NamedTuple):
     limited_log: RateLimitedLogger
     authorizer: Authorizer
     counters: ConsumerCounters
+
+    def moves_leases(self) -> bool:
+        """Return whether leases move with a group's coordinator. Older nodes send acks to the node in the ack id."""
+        return self.metadata_view.image.metadata_level >= LEVEL_8
 
 
 class NodeDueClock:

@@ -5,6 +5,7 @@ from contextlib import suppress
 from itertools import chain
 
 from ottla.cluster.groups.consumer.host import HostNode
+from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
 from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
@@ -12,6 +13,8 @@ from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit
+from ottla.cluster.messaging.consumers.leases import Leases
+from ottla.cluster.messaging.consumers.nacks import NegativeAck
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
@@ -46,9 +49,17 @@ class HostedConsumer:
             node.groups, node.join_limiter, node.service_epoch, caller, self.member_id, options.subscription, node.rng
         )
         self.commits = OffsetCommitter(node.groups, caller, options.subscription.group, self._member, self.changed)
-        limit = InFlightLimit(options.max_records, options.max_bytes)
+        self.limit = InFlightLimit(options.max_records, options.max_bytes)
+        leases = Leases(asyncio.get_running_loop().time, node.moves_leases) if options.is_pulled else None
         self.records = OutstandingRecords(
-            f"{node_id}-{name}", limit, memory, self.commits, self.changed, options.priorities, node.counters
+            f"{node_id}-{name}",
+            self.limit,
+            memory,
+            self.commits,
+            self.changed,
+            options.priorities,
+            node.counters,
+            leases,
         )
         self._rights = ConsumerRights(
             node.authorizer, node.metadata_view, caller, "Consume", options.subscription.group
@@ -63,7 +74,7 @@ class HostedConsumer:
             self.partitions.open(tasks)
             heartbeats = tasks.create_task(self._member.run_heartbeats(self.partitions, self.state.fail))
             committing = tasks.create_task(
-                self.commits.run_offset_commits(self.partitions.workers, clients_wait=self._options.clients_wait)
+                self.commits.run_offset_commits(self.partitions.workers, clients_wait=self._options.is_pulled)
             )
             leaving = tasks.create_task(self._leaving.wait())
             try:
@@ -94,12 +105,22 @@ class HostedConsumer:
         self.records.return_held_record()
         self.changed.set()
 
+    @property
+    def hands_over_leases(self) -> bool:
+        """Return whether its clients keep their records when it leaves, so that it need not wait for them."""
+        return self._options.is_pulled and self._node.moves_leases()
+
+    def nack(self, nack: NegativeAck, max_deliveries: int = 0) -> None:
+        """Apply a client's nack; 0 stands for the consumer's own limit. Raises InvalidRequestError."""
+        delay_ms = nack.delay_ms(parse_ack_id(nack.ack_id).attempt, self._node.rng)
+        self.records.nack(nack.ack_id, delay_ms, nack.reason, reject=nack.reject, max_deliveries=max_deliveries)
+
     def leave(self, max_wait_s: float) -> None:
         """Deliver no more records. Leave the group when all are settled, or after `max_wait_s`."""
         self.state.apply_event("leave")
         self.records.return_held_record()
         self.changed.set()
-        self._max_wait_s = max_wait_s
+        self._max_wait_s = 0 if self.hands_over_leases else max_wait_s
         self._leaving.set()
 
     def abandon(self) -> None:

@@ -4,6 +4,7 @@ A background task reads the partition and feeds the engine, as far as the memory
 engine for calls, and each becomes a record in flight with an ack id. A record that waits in the retry log is not in
 memory, so a second task reads it first. A delivery ends with an ack, a nack, the end of its client, or `drain`, and
 each of these is reported to the engine, which decides what follows (`ottla/retries/core/engine.py`).
+For Pull, `drain` hands the leases over to the next owner instead, which resumes them (`leases.py`).
 """
 
 import asyncio
@@ -14,7 +15,9 @@ from itertools import islice
 from typing import NamedTuple, Protocol
 
 from ottla.cluster.counters import ConsumerCounters
-from ottla.cluster.messaging.consumers.ack_ids import format_ack_id, parse_ack_id
+from ottla.cluster.messaging.consumers.ack_ids import format_ack_id, parse_ack_id, tag_of
+from ottla.cluster.messaging.consumers.leases import Leases, parse_lease
+from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, STREAM_ENDED, TOO_LARGE
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.record_memory import PARTITION_BYTES, GroupConsumer, RecordMemory
 from ottla.common.node_log import get_logger
@@ -36,10 +39,6 @@ FETCH_AHEAD_BYTES = 64 << 10
 """How many bytes a partition reads from its retry log before they are delivered. Hundreds of records may be due."""
 MAX_WITHHELD_PER_STEP = 100
 """How many expired or undecodable records one `deliver` handles, so that it does not block the event loop."""
-REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
-NACKED = FailureReason(message="not acknowledged by its consumer")
-BROKEN_OFF = FailureReason(message="its consumer's stream ended each time before it was acknowledged")
-DEADLINE_MISSED = FailureReason(message="not acknowledged before its deadline")
 
 
 class DeliveredRecord(NamedTuple):
@@ -59,14 +58,19 @@ class InFlightLimit:
     """Limits the number and size of the records in flight to one client."""
 
     def __init__(self, records: int, size: int) -> None:
-        self.free_records = records
+        self.records = self.free_records = records
         self.free_bytes = size
-        self._few_records, self._few_bytes = records // 10, size // 10
+        self._few_bytes = size // 10
+
+    def resize(self, records: int) -> None:
+        """Change the limit for the number of records. More than that may already be in flight."""
+        self.free_records += records - self.records
+        self.records = records
 
     @property
     def is_nearly_spent(self) -> bool:
         """Return whether less than a tenth of the limit is free."""
-        return self.free_records < self._few_records or self.free_bytes < self._few_bytes
+        return self.free_records < self.records // 10 or self.free_bytes < self._few_bytes
 
     @property
     def is_spent(self) -> bool:
@@ -105,8 +109,10 @@ class InFlightRecords:
         limit: InFlightLimit,
         memory: RecordMemory,
         queue: "ReadyPartitions",
+        leases: Leases | None = None,
     ) -> None:
-        """`name` begins each ack id, so it must be unique in the cluster."""
+        """`name` begins each ack id, so it must be unique in the cluster. Only Pull has `leases`."""
+        self._leases = leases
         self.name = name
         self.dispatcher = dispatcher
         self._reader = reader
@@ -126,6 +132,8 @@ class InFlightRecords:
         self._fetched_bytes = 0
         self._changed, self._empty = asyncio.Event(), asyncio.Event()
         self._closed = False
+        self._is_drained = False
+        """Whether `drain` has ended, so that the last commit may already be on its way."""
         self._found_nothing = False
         """Whether `deliver` has run out of records since the last read of the partition."""
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -133,6 +141,7 @@ class InFlightRecords:
         # cancels the task, and `failed` passes its error to the partition's worker.
         self._feeding: asyncio.Task[None] | None = asyncio.get_running_loop().create_task(self._feed())
         self._feeding.add_done_callback(self._on_task_done)
+        self._resume_leases()
 
     @property
     def busy(self) -> int:
@@ -236,23 +245,40 @@ class InFlightRecords:
         """Return whether the record is still in flight to this client."""
         return self._in_flight.get(delivery.ack_id) is delivery
 
+    def can_settle(self, ack_id: str) -> bool:
+        """Return whether it is known here what has become of a delivery, also of one that an earlier owner has made."""
+        return ack_id in self._in_flight or (not self._is_drained and self._knows_earlier_calls)
+
+    @property
+    def _knows_earlier_calls(self) -> bool:
+        return self.dispatcher.knows_earlier_calls or self._reader.is_at_end
+
     def acknowledge(self, ack_id: str) -> bool:
         """Acknowledge a record. Call `wake` after the last one of a request. Raises InvalidRequestError.
 
-        Returns False if the ack is too late: its delivery has ended, and the record is still unfinished.
+        Returns False if that does not finish the record. Only for Pull may its delivery already have ended.
         """
         delivery = self._in_flight.pop(ack_id, None)
         if delivery is None:
-            return self.dispatcher.is_finished(parse_ack_id(ack_id).offset)
+            _, offset, attempt = parse_ack_id(ack_id)
+            if self._leases is None or self._is_drained:
+                return self.dispatcher.is_finished(offset)
+            return self.dispatcher.on_late_success(offset, attempt)
         self.dispatcher.on_success(delivery.record.offset)
         self._limit.refund(delivery.size)
         return True
+
+    def end_if_done(self, delivery: DeliveredRecord) -> bool:
+        """End a delivery that was not sent yet, if a late ack has finished its record. Returns whether it has."""
+        if is_done := self.dispatcher.end_if_done(delivery.record.offset):
+            self._end_delivery(delivery)
+        return is_done
 
     def ack_ids_before(self, offset: int) -> list[str]:
         """Return the ids of the records in flight before an offset."""
         return [ack_id for ack_id, delivery in self._in_flight.items() if delivery.record.offset < offset]
 
-    def nack(self, ack_id: str, after_ms: int, *, reject: bool, max_deliveries: int = 0) -> bool:
+    def nack(self, ack_id: str, after_ms: int, reason: FailureReason, *, reject: bool, max_deliveries: int = 0) -> bool:
         """Redeliver a record after `after_ms`. With `reject`, or after `max_deliveries`, it becomes a dead letter.
 
         With 0, the consumer's own limit applies. Returns False if the record is no longer in flight.
@@ -266,7 +292,7 @@ class InFlightRecords:
         failure = Failure(
             reject, after_ms, must_log=self.dispatcher.by_key, expires_ms=expires_ms, max_attempts=max_deliveries
         )
-        self.dispatcher.on_failure(delivery.record.offset, REJECTED if reject else NACKED, failure)
+        self.dispatcher.on_failure(delivery.record.offset, reason, failure)
         self._end_delivery(delivery)
         return True
 
@@ -279,7 +305,7 @@ class InFlightRecords:
     def nack_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
         """Count a record that its client cannot receive as a failed delivery."""
         failure = Failure(must_log=True)
-        self.dispatcher.on_failure(delivery.record.offset, FailureReason(message=reason), failure)
+        self.dispatcher.on_failure(delivery.record.offset, TOO_LARGE._replace(message=reason), failure)
         self._end_delivery(delivery)
 
     def abandon(self, unsent: DeliveredRecord | None, *, alone: bool) -> None:
@@ -290,7 +316,7 @@ class InFlightRecords:
         """
         for delivery in tuple(self._in_flight.values()):
             if delivery is not unsent:
-                self.dispatcher.on_abandon(delivery.record.offset, BROKEN_OFF, alone=alone)
+                self.dispatcher.on_abandon(delivery.record.offset, STREAM_ENDED, alone=alone)
                 self._end_delivery(delivery)
 
     def miss_deadline(self, ack_id: str, max_deliveries: int, *, alone: bool) -> None:
@@ -307,7 +333,7 @@ class InFlightRecords:
         self.wake()
 
     async def drain(self, max_wait_s: float) -> None:
-        """Deliver nothing more and wait for acknowledgements. The remaining records go to other consumers."""
+        """Deliver nothing more and wait for acknowledgements. The remaining records go to the next owner."""
         self._closed = True
         for task in (self._feeding, self._fetching):
             if task is not None:
@@ -328,10 +354,41 @@ class InFlightRecords:
         self._unfetched.clear()
         self._fetched.clear()
         self._fetched_bytes = 0
+        self._is_drained = True
+        for call in calls:
+            self.dispatcher.on_cancel(call.offset)
         for delivery in in_flight.values():
             self._limit.refund(delivery.size)
-        for offset in (*(call.offset for call in calls), *(sent.record.offset for sent in in_flight.values())):
-            self.dispatcher.on_cancel(offset)
+            if not self._hand_over_lease(delivery):
+                self.dispatcher.on_cancel(delivery.record.offset)
+
+    def _hand_over_lease(self, delivery: DeliveredRecord) -> bool:
+        """End a record's lease here. Returns whether the next owner gets it."""
+        if self._leases is None:
+            return False
+        left_s, lease = self._leases.left_s(delivery.ack_id), self._leases.end(delivery.ack_id)
+        if lease is None or not self._leases.can_move():
+            return False
+        self.dispatcher.on_hand_over(delivery.record.offset, lease.text(), round(1000 * left_s))
+        return True
+
+    def _resume_leases(self) -> None:
+        """Take over the last owner's leases, as far as their records are known."""
+        if self._leases is None:
+            return
+        for offset, leased in self.dispatcher.take_leased().items():
+            lease = parse_lease(leased.lease)
+            # With another tag, the offsets were reset, and the ack id no longer leads here.
+            if lease is None or tag_of(lease.ack_id) != tag_of(self.name):
+                continue
+            if (resumed := self.dispatcher.resume_call(offset, leased)) is None:
+                continue
+            record, left_ms = resumed
+            delivery = DeliveredRecord(self.dispatcher.source, record, leased.calls, lease.ack_id, size_of(record))
+            self._in_flight[lease.ack_id] = delivery
+            self._limit.spend(1, delivery.size)
+            # The clock of the last owner may have been ahead.
+            self._leases.grant(lease, min(left_ms / 1000, lease.duration_s))
 
     def release(self) -> None:
         """Release the memory of the records after `drain`, when nothing more is written for the partition."""
@@ -356,6 +413,8 @@ class InFlightRecords:
     @property
     def _has_read_ahead(self) -> bool:
         """Return whether enough records are in memory. The rest of a backlog stays in the log."""
+        if self._leases is not None and not self._knows_earlier_calls:
+            return False
         undelivered = len(self.dispatcher.buffered.by_offset) - len(self._in_flight)
         return undelivered >= READ_AHEAD_RECORDS and not self._found_nothing
 
@@ -385,6 +444,7 @@ class InFlightRecords:
             self._memory.forget(self._consumer, self._changed)
             self.dispatcher.feed(self._admitted(await self._reader.advance()))
             self.dispatcher.skip_to(self._reader.position)
+            self._resume_leases()
             self._found_nothing = False
             self._update_memory()
             # Yield, because a long log would delay other tasks.

@@ -10,6 +10,7 @@ from ottla.cluster.messaging.consumers.group_coordinator_client import (
     PartitionOffset,
 )
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
+from ottla.cluster.messaging.consumers.leases import with_tag
 from ottla.cluster.security.caller import Caller
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
@@ -55,6 +56,8 @@ class OffsetCommitter:
         self._lost: list[str] = []
         self.topic_ids: dict[str, UUID] = {}
         """The assigned topics. A member gives up a deleted topic before it gets a new one with the same name."""
+        self.tags: dict[tuple[str, int], str] = {}
+        """What Pull adds to the commits of each partition (`leases.py`)."""
 
     def schedule_commit(self) -> None:
         """Schedule a commit because positions may have changed."""
@@ -107,7 +110,8 @@ class OffsetCommitter:
     async def run_offset_commits(self, workers: Collection[PartitionWorker], *, clients_wait: bool = False) -> None:
         """Commit changed positions until cancelled. The changes during one commit share the next one.
 
-        `workers` must be a view that follows the assignment. `ConsumerOptions` explains `clients_wait`.
+        `workers` must be a view that follows the assignment. With `clients_wait`, each acknowledgement is a call that
+        waits for its commit, so the pause between commits is shorter.
         """
         loop = asyncio.get_running_loop()
         while True:
@@ -159,6 +163,8 @@ class OffsetCommitter:
 
     async def _commit(self, positions: Sequence[PartitionOffset]) -> Sequence[int]:
         topic_ids = {position.topic: self.topic_ids[position.topic] for position in positions}
+        if self.tags:
+            positions = [each._replace(metadata=with_tag(each.metadata, self.tags[each[:2]])) for each in positions]
         return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S, topic_ids)
 
     def _confirm_acks(self, partition: Dispatcher, count: int) -> None:

@@ -4,11 +4,13 @@ import asyncio
 from collections.abc import Iterable, Mapping
 
 from ottla.cluster.counters import ConsumerCounters
-from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, reading_of
+from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, reading_of, tag_of
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, InFlightRecords
+from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
+from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.dispatcher import Dispatcher
 
@@ -25,8 +27,11 @@ class OutstandingRecords:
         consumer_changed: asyncio.Event,
         priorities: Mapping[str, int],
         counters: ConsumerCounters,
+        leases: Leases | None = None,
     ) -> None:
         """`name` must be unique in the cluster. `consumer_changed` is set when there may be something to send."""
+        self.leases = leases
+        """Only for Pull."""
         self._priorities = priorities
         self.counters = counters
         self._name = name
@@ -35,6 +40,8 @@ class OutstandingRecords:
         self._commits = commits
         self._consumer_changed = consumer_changed
         self._partitions: dict[str, InFlightRecords] = {}
+        """By `_key_of` their names and their ack ids."""
+        self._key_of = reading_of if leases is None else tag_of
         self._latest: dict[tuple[str, int], InFlightRecords] = {}
         self._ready = PriorityQueue[InFlightRecords]()
         self._claim_count = 0
@@ -44,18 +51,17 @@ class OutstandingRecords:
 
     # Partitions.
 
-    def open_partition(self, dispatcher: Dispatcher, reader: NodeLogReader) -> InFlightRecords:
-        """Deliver records of a partition from now on."""
+    def open_partition(self, dispatcher: Dispatcher, reader: NodeLogReader, name: str = "") -> InFlightRecords:
+        """Deliver records of a partition from now on. Pull gives the `name`, which has the partition's tag."""
         self._claim_count += 1
-        opened = InFlightRecords(
-            f"{self._name}-{self._claim_count}", dispatcher, reader, self._limit, self.memory, self
-        )
+        name = name or f"{self._name}-{self._claim_count}"
+        opened = InFlightRecords(name, dispatcher, reader, self._limit, self.memory, self, self.leases)
         topic_partition = dispatcher.source[1:]
         before = self._latest.get(topic_partition)
         if before is not None:
             # The partition was claimed again: records whose acknowledgement was not committed are delivered again.
             self._forget(before, committed=False)
-        self._partitions[opened.name] = self._latest[topic_partition] = opened
+        self._partitions[self._key_of(name)] = self._latest[topic_partition] = opened
         return opened
 
     def close_partition(self, topic_partition: tuple[str, int], *, committed: bool) -> None:
@@ -73,7 +79,7 @@ class OutstandingRecords:
 
     def _forget(self, closed: InFlightRecords, *, committed: bool) -> None:
         self._commits.close_partition(closed.dispatcher, committed=committed)
-        del self._partitions[closed.name]
+        del self._partitions[self._key_of(closed.name)]
         self._ready.discard(closed, self._priority(closed))
         closed.release()
 
@@ -165,15 +171,30 @@ class OutstandingRecords:
 
     def is_in_flight(self, record: DeliveredRecord) -> bool:
         """Return whether a record is unsettled and still belongs to this consumer."""
-        partition = self._partitions.get(reading_of(record.ack_id))
+        partition = self._partitions.get(self._key_of(record.ack_id))
         return partition is not None and partition.is_in_flight(record)
 
     def must_be_leased_alone(self, record: DeliveredRecord, max_deliveries: int) -> bool:
         """Return whether this delivery has to show if the record is the one that makes clients miss their deadlines."""
-        dispatcher = self._partitions[reading_of(record.ack_id)].dispatcher
+        dispatcher = self._partitions[self._key_of(record.ack_id)].dispatcher
         return dispatcher.must_be_delivered_alone(record.record.offset, max_deliveries)
 
+    def last_failure(self, record: DeliveredRecord) -> str:
+        """Return why the previous delivery of a record in flight has failed; "" if there is none, or it is unknown."""
+        if record.attempt == 1:
+            return ""
+        return self._partitions[self._key_of(record.ack_id)].dispatcher.last_failure(record.record.offset)
+
+    def end_if_done(self, record: DeliveredRecord) -> bool:
+        """End a delivery that was not sent yet, if a late ack has finished its record. Returns whether it has."""
+        return record.attempt > 1 and self._partitions[self._key_of(record.ack_id)].end_if_done(record)
+
     # Outcomes.
+
+    def can_settle(self, ack_id: str) -> bool:
+        """Return whether the partition of an ack id is read here, and knows what has become of that delivery."""
+        partition = self._partitions.get(self._key_of(ack_id))
+        return partition is not None and partition.can_settle(ack_id)
 
     def acknowledge(self, ack_ids: Iterable[str], *, through: bool = False) -> None:
         """Acknowledge records, and with `through` all earlier ones of their partitions. Raises InvalidRequestError.
@@ -183,7 +204,7 @@ class OutstandingRecords:
         changed: dict[InFlightRecords, None] = {}
         try:
             for ack_id in ack_ids:
-                partition = self._partitions.get(reading_of(ack_id))
+                partition = self._partitions.get(self._key_of(ack_id))
                 if partition is None:
                     parse_ack_id(ack_id)  # A malformed id is an error, not a late acknowledgement.
                     self._commits.add_late_ack(ack_id)
@@ -200,28 +221,30 @@ class OutstandingRecords:
                 partition.wake()
         self._commit_and_wake_stream()
 
-    def nack(self, ack_id: str, after_ms: int, *, reject: bool, max_deliveries: int = 0) -> None:
-        """Deliver a record again after a delay, or make it a dead letter. Raises InvalidRequestError."""
-        partition = self._partitions.get(parse_ack_id(ack_id).reading)
-        if partition is None or not partition.nack(ack_id, after_ms, reject=reject, max_deliveries=max_deliveries):
+    def nack(self, ack_id: str, after_ms: int, reason: FailureReason, *, reject: bool, max_deliveries: int = 0) -> None:
+        """Deliver a record again after a delay, or make it a dead letter."""
+        partition = self._partitions.get(self._key_of(ack_id))
+        if partition is None or not partition.nack(
+            ack_id, after_ms, reason, reject=reject, max_deliveries=max_deliveries
+        ):
             self._commits.add_late_ack(ack_id)
         self._commit_and_wake_stream()
 
     def nack_too_large(self, record: DeliveredRecord, reason: str) -> None:
         """Count a record that exceeds the client's maximum size as a failed delivery."""
-        self._partitions[reading_of(record.ack_id)].nack_too_large(record, reason)
+        self._partitions[self._key_of(record.ack_id)].nack_too_large(record, reason)
         self._commit_and_wake_stream()
 
     def return_unprocessed(self, ack_id: str) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
-        partition = self._partitions.get(parse_ack_id(ack_id).reading)
+        partition = self._partitions.get(self._key_of(ack_id))
         if partition is not None:
             partition.return_unprocessed(ack_id)
             self._commit_and_wake_stream()
 
     def miss_deadline(self, ack_id: str, max_deliveries: int, *, alone: bool) -> None:
         """Count a record whose lease has expired like one of a disconnected client."""
-        partition = self._partitions.get(reading_of(ack_id))
+        partition = self._partitions.get(self._key_of(ack_id))
         if partition is not None:
             partition.miss_deadline(ack_id, max_deliveries, alone=alone)
             self._commit_and_wake_stream()

@@ -4,12 +4,14 @@ from contextlib import AbstractAsyncContextManager
 from uuid import UUID
 
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.consumers.leases import tag_in, without_tag
 from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, ReadStart
 from ottla.cluster.services.offsets import OffsetQuery
+from ottla.retries.core.finished_offsets import is_reset
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import Executor
@@ -54,10 +56,16 @@ class NodePartitionOwner:
         query = OffsetQuery.LATEST if self._latest else OffsetQuery.EARLIEST
         start = ReadStart(query, -1, Continuation(self._topic_id), self._node.metadata_view.image.offset)
         offsets = await self._node.leaders.call(GetOffsetRange(topic, partition, read_start=start))
-        if position is not None and position[0] <= offsets.end:
-            return position, True
-        # The group is new, or the log was truncated.
-        return (offsets.start, ""), False
+        is_committed = True
+        if position is None or position[0] > offsets.end:
+            # The group is new, or the log was truncated.
+            position, is_committed = (offsets.start, ""), False
+        if self._records.leases is None:
+            return position, is_committed
+        tag = "" if is_reset(*position) else tag_in(position[1])
+        self._commits.tags[topic, partition] = tag or f"{self._node.rng.getrandbits(48):x}"
+        # A new tag must be committed before the first lease. After a reset, the claim commits anyway.
+        return (position[0], without_tag(position[1])), is_committed and (bool(tag) or is_reset(*position))
 
     async def topic_id(self) -> str:
         """Return the id of the assigned topic."""
@@ -79,7 +87,12 @@ class NodePartitionOwner:
 
         _, topic, partition = self._source
         reader = self._logs.follow_source(topic, self._topic_id, partition, offset, on_deleted)
-        return self._records.open_partition(dispatcher, reader)
+        if self._records.leases is None:
+            return self._records.open_partition(dispatcher, reader)
+        name = (
+            f"{self._node.incarnation.node_id}-{self._commits.tags[topic, partition]}-{self._node.rng.getrandbits(32)}"
+        )
+        return self._records.open_partition(dispatcher, reader, name)
 
     def close(self) -> None:
         """Do nothing: `InFlightRecords.drain` has already stopped the reading."""

@@ -1,7 +1,10 @@
 """Pull: any node accepts the call, and the group's coordinator leases the records, so one node knows all leases.
 
-When the group's coordinator changes, the old one leases nothing more. It still accepts acknowledgements for a few
-seconds, then the new one continues after the acknowledged records.
+When the group's coordinator changes, the leases move with it (`leases.py`). An acknowledgement may therefore come to a
+node that does not read the group yet, or no longer does because it was idle. It then begins to read the group.
+
+Below metadata level 8, acknowledgements go to the node in the ack id. The former coordinator accepts them for a few
+seconds, and then the new one continues after the acknowledged records.
 """
 
 import asyncio
@@ -14,12 +17,14 @@ import msgspec
 
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
+from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, tag_of
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry, NotServingError
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
+from ottla.cluster.messaging.consumers.leases import tag_in
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
+from ottla.cluster.messaging.consumers.nacks import NegativeAck
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S, NotReadYetError, PulledGroup
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
@@ -45,7 +50,7 @@ LEASED_BYTES_MAX = 256 << 20
 """Limits for the number and size of the records that all clients of a group have leased."""
 REBALANCE_MS = 60_000
 HAND_OVER_S = 5.0
-"""How long a former coordinator still accepts acknowledgements of the records that it has leased."""
+"""How long a former coordinator still accepts acknowledgements, if its leases cannot move."""
 
 
 class Receive(msgspec.Struct, frozen=True, tag=True):
@@ -66,14 +71,6 @@ class Receive(msgspec.Struct, frozen=True, tag=True):
     latest: bool = False
     is_last: bool = False
     """Whether the client gets the reply even if it has no records."""
-
-
-class NegativeAck(msgspec.Struct, frozen=True, array_like=True):
-    """Refuses a record, which is redelivered after `after_ms`, or never with `reject`."""
-
-    ack_id: str
-    after_ms: int
-    reject: bool
 
 
 class Acknowledge(msgspec.Struct, frozen=True, tag=True, rename={"nack": "refuse"}):
@@ -111,6 +108,8 @@ class PullReply(msgspec.Struct, frozen=True):
     """The ids of an `Acknowledge` that came too late."""
     deleted: int = 0
     """How many records were deleted before the group read them."""
+    failures: dict[str, str] = {}
+    """Why the previous deliveries of the records have failed, by ack id."""
 
 
 PULL: RpcMethod[PullQuery, PullReply] = RpcMethod("Pull", PullQuery, PullReply, TrafficClass.CLIENTS)
@@ -205,7 +204,7 @@ class PullService:
         return await self._nodes.call_target_once(attempt, wait_s + REPLY_MARGIN_S)
 
     async def settle(self, settle: Acknowledge, max_wait_s: float) -> Sequence[str]:
-        """Send acknowledgements to the nodes that have leased the records. Returns the ack_ids that came too late.
+        """Send acknowledgements to the nodes that have the leases. Returns the ack_ids that came too late.
 
         Raises InvalidRequestError, and PeerGoneError when a node that is alive did not answer.
         """
@@ -225,7 +224,10 @@ class PullService:
 
     async def _settle_at(self, node_id: int, part: Acknowledge, max_wait_s: float) -> Sequence[str]:
         async def attempt(_timeout_s: float) -> Sequence[str]:
+            # A node that has just started knows neither the brokers nor the metadata level, so this raises.
             broker = self._metadata_view.current_image().brokers.get(node_id)
+            if self._registry.moves_leases():
+                return (await self._nodes.call_target_once(part, ATTEMPT_S + REPLY_MARGIN_S)).lost
             if broker is None or broker.fenced:
                 return part.ack_ids()
             return (await self._nodes.call(node_id, part, ATTEMPT_S + REPLY_MARGIN_S)).lost
@@ -233,38 +235,68 @@ class PullService:
         try:
             return await retry_with_backoff(attempt, max_wait_s)
         except RetryTimeoutError as error:
-            raise PeerGoneError(
-                f"node {node_id}, which has leased records of group {part.group}, was not reached {error}"
-            ) from None
+            raise PeerGoneError(f"the node that has the leases of group {part.group} was not reached {error}") from None
 
     async def handle_rpc(self, query: PullQuery) -> PullReply:
         """Answer another node's request for a group that this node coordinates."""
         if isinstance(query, Receive):
             return await self._lease(query)
-        group = self._groups.get(query.group)
-        if isinstance(query, ReturnRecords):
-            if group is not None:
-                group.return_unprocessed(query.pull_id, query.ack_ids)
-            return PullReply()
+        if isinstance(query, Acknowledge):
+            return PullReply(lost=await self._settle_here(query))
+        if (group := self._groups.get(query.group)) is not None:
+            group.return_unprocessed(query.pull_id, query.ack_ids)
+        return PullReply()
+
+    async def _settle_here(self, query: Acknowledge) -> Sequence[str]:
+        # This raises if the node has just started. It would not know the level, and report the ids as lost.
+        self._metadata_view.current_image()
+        group, moves_leases = self._groups.get(query.group), self._registry.moves_leases()
+        if moves_leases and (group is None or not group.can_settle(query.ack_ids())):
+            group = await self._take_over_leases(query)
         if group is None:
-            return PullReply(lost=query.ack_ids())
+            return query.ack_ids()
         self._check_rights(query, group.topics)
         for nack in query.nack:
-            group.nack(nack.ack_id, nack.after_ms, reject=nack.reject)
-        lost = group.extend(query.extend)
-        return PullReply(lost=[*lost, *await group.acknowledge(query.ack)])
+            group.nack(nack)
+        ended, lost = group.extend(query.extend), await group.acknowledge(query.ack)
+        if lost and moves_leases and group.is_over:
+            # The last commit may have failed. The next reader of the group knows.
+            raise NotReadYetError(query.group)
+        return [*ended, *lost]
 
-    async def _lease(self, request: Receive) -> PullReply:
-        loop = asyncio.get_running_loop()
-        ends_s = loop.time() + request.wait_ms / 1000
-        before = self._groups.get(request.group)
+    async def _take_over_leases(self, query: Acknowledge) -> PulledGroup | None:
+        """Return the group when it can settle the ids. None if they are all from before a reset, or of other topics."""
+        ends_s = asyncio.get_running_loop().time() + ATTEMPT_S
+        await self._until_former_has_closed(query.group, ends_s)
+        offsets = self._group_service.positions(query.caller, query.group, None)
+        topics = {tag: partition.topic for partition, offset in offsets.items() if (tag := tag_in(offset.metadata))}
+        valid = [ack_id for ack_id in query.ack_ids() if tag_of(ack_id) in topics]
+        if not valid:
+            return None
+        group = self._groups.get(query.group) or self._open(query, tuple(sorted(set(topics.values()))))
+        self._check_rights(query, group.topics)
+        valid = [ack_id for ack_id in valid if topics[tag_of(ack_id)] in group.topics]
+        await group.until_it_can_settle(valid, ends_s - asyncio.get_running_loop().time())
+        return group
+
+    async def _until_former_has_closed(self, name: str, ends_s: float) -> None:
+        """Wait while an instance of the group that is over still owns the partitions. Raises NotReadYetError."""
+        before = self._groups.get(name)
         if before is not None and before.is_over:
-            # The previous instance still accepts acknowledgements and owns the partitions.
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(ends_s):
                     await before.closed.wait()
             if not before.closed.is_set():
-                raise NotReadYetError(request.group)
+                raise NotReadYetError(name)
+
+    async def _lease(self, request: Receive) -> PullReply:
+        loop = asyncio.get_running_loop()
+        ends_s = loop.time() + request.wait_ms / 1000
+        group = self._groups.get(request.group)
+        if group is not None and not group.has_pulls and not group.is_over and _has_other_options(request, group):
+            self._check_rights(request, request.topics or group.topics)
+            group.hand_over(0)
+        await self._until_former_has_closed(request.group, ends_s)
         group = self._group(request)
         group.set_start(latest=request.latest)
         records = await group.pull(
@@ -281,7 +313,8 @@ class PullService:
         except AuthorizationError:
             group.return_unprocessed(request.pull_id)
             raise
-        return PullReply(records, deleted=group.take_deleted() if records or request.is_last else 0)
+        deleted = group.take_deleted() if records or request.is_last else 0
+        return PullReply(records, deleted=deleted, failures=group.last_failures(records))
 
     def _check_rights(self, request: Receive | Acknowledge, topics: Sequence[str]) -> None:
         """Raise AuthorizationError unless the client may consume all topics of the group."""
@@ -319,22 +352,26 @@ class PullService:
                     f"{IDLE_S:g} s"
                 )
             return existing
-        topics = request.topics or self._topics_of(request)
+        return self._open(request, request.topics or self._topics_of(request))
+
+    def _open(self, request: Receive | Acknowledge, topics: tuple[str, ...]) -> PulledGroup:
         self._check_rights(request, topics)
-        subscription = GroupSubscription(request.group, topics, "", None, REBALANCE_MS)
-        priorities = checked_priorities(request.priorities, topics)
         options = ConsumerOptions(
-            subscription=subscription,
-            latest=request.latest,
+            subscription=GroupSubscription(request.group, topics, "", None, REBALANCE_MS),
+            latest=False,
             by_key=True,
             max_records=LEASED_RECORDS_MAX,
             max_bytes=LEASED_BYTES_MAX,
             # Each lease has the limit of its own call.
             max_deliveries=0,
-            priorities=priorities,
-            dead_letter_expired=request.dead_letter_expired,
-            clients_wait=True,
+            is_pulled=True,
         )
+        if isinstance(request, Receive):
+            options = options._replace(
+                latest=request.latest,
+                priorities=checked_priorities(request.priorities, topics),
+                dead_letter_expired=request.dead_letter_expired,
+            )
         # All clients of the group share this member, so it must not depend on the rights of the first one.
         member = THIS_BROKER._replace(host=request.caller.host, client_id=request.caller.client_id)
         consumer = self._registry.open(member, options)
@@ -363,3 +400,9 @@ class PullService:
             group.close()
             if self._groups.get(name) is group:
                 del self._groups[name]
+
+
+def _has_other_options(request: Receive, group: PulledGroup) -> bool:
+    """Return whether a pull needs other options than those with which an acknowledgement has opened its group."""
+    has_other_topics = bool(request.topics) and set(request.topics) != set(group.topics)
+    return has_other_topics or bool(request.priorities) or request.dead_letter_expired

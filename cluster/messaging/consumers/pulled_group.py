@@ -2,13 +2,14 @@
 
 import asyncio
 from collections.abc import Iterable, Sequence
-from heapq import heapify, heappop, heappush
-from typing import NamedTuple
+from contextlib import suppress
 
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
+from ottla.cluster.messaging.consumers.leases import Lease
 from ottla.cluster.messaging.consumers.lost_records import REPORT_AFTER_S
+from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, TOO_LARGE, NegativeAck
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
 from ottla.common.concurrency import shielded
 from ottla.errors import ErrorCode, OttlaError
@@ -16,7 +17,7 @@ from ottla.errors import ErrorCode, OttlaError
 IDLE_S = 30.0
 """After this time without a pull, the group's partitions are released."""
 WAITING_MAX = 10_000
-"""Pulls of a group that may wait at a time."""
+"""Pulls of a group that may wait at a time. While so many wait, the group has no record for another one."""
 TOO_LARGE_MAX = 8
 """Records that may wait for a client with a sufficient size limit. Others are redelivered later."""
 TOO_LARGE_AGAIN_MS = 60_000
@@ -41,15 +42,6 @@ class NotReadYetError(OttlaError):
         super().__init__(f"not all partitions of group {group} could be read yet: try again")
 
 
-class _Lease(NamedTuple):
-    pull_id: str
-    duration_s: float
-    max_deliveries: int
-    alone: bool
-    """Whether the pull got no other record."""
-    deadline_s: float
-
-
 class PulledGroup:
     """Leases a consumer's records to clients, and redelivers those that are not acknowledged before their deadline."""
 
@@ -58,11 +50,10 @@ class PulledGroup:
         self.topics = options.subscription.topics
         self._consumer = consumer
         self._lock = asyncio.Lock()
-        self._deadlines: list[tuple[float, str]] = []
-        self._leased: dict[str, _Lease] = {}
-        """By ack id."""
-        self._leased_by_pull: dict[str, dict[str, None]] = {}
-        """The ack ids of each pull that are still leased, in the order of their delivery."""
+        assert consumer.records.leases is not None
+        self.leases = consumer.records.leases
+        self.has_pulls = False
+        """False while only acknowledgements have come, which do not say how the group is to be read."""
         self._set_aside: dict[str, DeliveredRecord] = {}
         """Records that were too large for a pull, or must be leased alone. The next pull that accepts the size of one
         gets only that one.
@@ -96,6 +87,7 @@ class PulledGroup:
         that prevents the group or one of its partitions from being read. Raises NotReadYetError instead of returning
         no records if there may be some.
         """
+        self.has_pulls = True
         self.return_unprocessed(pull_id)
         if self._waiting >= WAITING_MAX:
             raise TooManyPullsError(f"{self._waiting} pulls of this group are already waiting: try again later")
@@ -108,7 +100,7 @@ class PulledGroup:
         timeout = self._timeouts[pull_id] = asyncio.timeout(wait_s)
         try:
             async with timeout, self._lock:
-                while not (records := self._next(max_bytes, max_records, max_deliveries)):
+                while not (records := self._next_unfinished(max_bytes, max_records, max_deliveries)):
                     if self._consumer.state.error is not None:
                         raise self._consumer.state.error
                     if self.is_over:
@@ -124,10 +116,14 @@ class PulledGroup:
             if self._timeouts.get(pull_id) is timeout:
                 del self._timeouts[pull_id]
             self._used_s = loop.time()
-        lease = _Lease(pull_id, deadline_s, max_deliveries, len(records) == 1, loop.time() + deadline_s)
         for record in records:
-            self._lease(record.ack_id, lease)
+            self.leases.grant(Lease(record.ack_id, pull_id, deadline_s, max_deliveries, len(records) == 1), deadline_s)
+        self._consumer.changed.set()
         return records
+
+    def last_failures(self, records: Iterable[DeliveredRecord]) -> dict[str, str]:
+        """Return why the previous deliveries of the records from `pull` have failed, by ack id."""
+        return {each.ack_id: text for each in records if (text := self._consumer.records.last_failure(each))}
 
     def take_deleted(self) -> int:
         """Return how many records were deleted unread since the last call."""
@@ -142,6 +138,13 @@ class PulledGroup:
             raise refusal from None
         if self._set_aside or not self._consumer.is_exhausted:
             raise NotReadYetError(self.options.subscription.group) from None
+
+    def _next_unfinished(self, max_bytes: int, max_records: int, max_deliveries: int) -> Sequence[DeliveredRecord]:
+        """Leave out the records that were acknowledged late, while they were being prepared for another client."""
+        while records := self._next(max_bytes, max_records, max_deliveries):
+            if unfinished := [record for record in records if not self._consumer.records.end_if_done(record)]:
+                return unfinished
+        return ()
 
     def _next(self, max_bytes: int, max_records: int, max_deliveries: int) -> Sequence[DeliveredRecord]:
         consumer = self._consumer
@@ -158,7 +161,7 @@ class PulledGroup:
             if len(self._set_aside) > TOO_LARGE_MAX:
                 first = next(iter(self._set_aside))
                 del self._set_aside[first]
-                consumer.records.nack(first, TOO_LARGE_AGAIN_MS, reject=False)
+                consumer.records.nack(first, TOO_LARGE_AGAIN_MS, TOO_LARGE, reject=False)
         asyncio.get_running_loop().call_soon(self._may_have_records.set)
         return []
 
@@ -185,41 +188,35 @@ class PulledGroup:
         limit = self._timeouts.pop(pull_id, None)
         if limit is not None and not limit.expired():
             limit.reschedule(asyncio.get_running_loop().time())
-        for ack_id in (*self._leased_by_pull.get(pull_id, ()), *ack_ids):
-            if self._end_lease(ack_id):
+        for ack_id in (*self.leases.of_pull(pull_id), *ack_ids):
+            if self.leases.end(ack_id):
                 self._consumer.records.return_unprocessed(ack_id)
 
-    def _lease(self, ack_id: str, lease: _Lease) -> None:
-        self._leased[ack_id] = lease
-        self._leased_by_pull.setdefault(lease.pull_id, {})[ack_id] = None
-        heappush(self._deadlines, (lease.deadline_s, ack_id))
-        if len(self._deadlines) > 2 * len(self._leased):
-            # Most entries belong to settled or renewed leases, and their deadlines may be hours away.
-            self._deadlines = [(each.deadline_s, leased_id) for leased_id, each in self._leased.items()]
-            heapify(self._deadlines)
-        self._consumer.changed.set()
+    def can_settle(self, ack_ids: Iterable[str]) -> bool:
+        """Return whether the group knows what has become of these deliveries, and can still commit their results."""
+        return not self.is_over and all(map(self._consumer.records.can_settle, ack_ids))
 
-    def _end_lease(self, ack_id: str) -> _Lease | None:
-        """Forget a record's lease, and return it if it had one."""
-        lease = self._leased.pop(ack_id, None)
-        if lease is None:
-            return None
-        ack_ids = self._leased_by_pull[lease.pull_id]
-        del ack_ids[ack_id]
-        if not ack_ids:
-            del self._leased_by_pull[lease.pull_id]
-        return lease
+    async def until_it_can_settle(self, ack_ids: Sequence[str], max_wait_s: float) -> None:
+        """Wait until the partitions of these ids are taken over. Raises NotReadYetError, and the errors of `pull`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(max_wait_s):
+                while not self.is_over and not self.can_settle(ack_ids):
+                    self._may_have_records.clear()
+                    await self._may_have_records.wait()
+        if not self.can_settle(ack_ids):
+            refusal = self._consumer.state.error or self._consumer.partitions.refusal()
+            raise refusal or NotReadYetError(self.options.subscription.group)
 
     async def acknowledge(self, ack_ids: Iterable[str]) -> Sequence[str]:
         """Acknowledge records and wait until that is committed.
 
-        Returns the ids that came too late. Raises InvalidRequestError.
+        Returns the ids whose records are not finished by that. Raises InvalidRequestError.
         """
         unique_ids = list(dict.fromkeys(ack_ids))
         self._consumer.records.acknowledge(unique_ids)
         loop = asyncio.get_running_loop()
         for ack_id in unique_ids:
-            self._end_lease(ack_id)
+            self.leases.end(ack_id)
             if ack_id not in self._pending_acks:
                 self._pending_acks[ack_id] = loop.create_future()
         futures = [self._pending_acks[ack_id] for ack_id in unique_ids]
@@ -227,23 +224,14 @@ class PulledGroup:
         outcomes = [await shielded(future) for future in futures]
         return [ack_id for ack_id, is_committed in zip(unique_ids, outcomes, strict=True) if not is_committed]
 
-    def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
-        """Redeliver a record after `after_ms`, or never with `reject` or at the limit of its lease."""
-        lease = self._end_lease(ack_id)
-        self._consumer.records.nack(
-            ack_id, after_ms, reject=reject, max_deliveries=lease.max_deliveries if lease else 0
-        )
+    def nack(self, nack: NegativeAck) -> None:
+        """Redeliver a record later, or never with `reject` or at the limit of its lease. A late nack does nothing."""
+        if (lease := self.leases.end(nack.ack_id)) is not None:
+            self._consumer.nack(nack, lease.max_deliveries)
 
     def extend(self, ack_ids: Iterable[str]) -> Sequence[str]:
         """Renew the leases of these records. Returns the ids that are no longer leased."""
-        lost, now_s = [], asyncio.get_running_loop().time()
-        for ack_id in ack_ids:
-            lease = self._leased.get(ack_id)
-            if lease is None:
-                lost.append(ack_id)
-            else:
-                self._lease(ack_id, lease._replace(deadline_s=now_s + lease.duration_s))
-        return lost
+        return [ack_id for ack_id in ack_ids if not self.leases.extend(ack_id)]
 
     async def run_until_idle(self) -> None:
         """Run until no client has pulled for a while."""
@@ -258,13 +246,13 @@ class PulledGroup:
                 while self._set_aside:
                     consumer.records.return_unprocessed(self._set_aside.popitem()[0])
             now_s = loop.time()
-            self._expire_leases(now_s)
+            self._expire_leases()
             idle_at_s = self._used_s + IDLE_S
-            is_idle = not self._waiting and not self._leased and now_s >= idle_at_s
+            is_idle = not self._waiting and not self.leases and now_s >= idle_at_s
             if is_idle and not consumer.state.is_leaving:
                 # Only once: each call sets `changed`, and this loop would never wait again.
                 consumer.leave(0)
-            next_s = min(self._deadlines[0][0] if self._deadlines else idle_at_s, idle_at_s)
+            next_s = min(self.leases.next_deadline_s or idle_at_s, idle_at_s)
             try:
                 async with asyncio.timeout(max(next_s - now_s, 1.0 if next_s == idle_at_s else 0.0)):
                     await consumer.changed.wait()
@@ -275,7 +263,7 @@ class PulledGroup:
     def hand_over(self, max_wait_s: float) -> None:
         """Lease nothing more because the group has another coordinator.
 
-        The consumer leaves when all records are settled, or after `max_wait_s`.
+        If the leases cannot move there, the consumer leaves when all records are settled, or after `max_wait_s`.
         """
         self._consumer.leave(max_wait_s)
         self._may_have_records.set()
@@ -298,15 +286,11 @@ class PulledGroup:
                 if future is not None and not future.done():
                     future.set_result(is_committed)
 
-    def _expire_leases(self, now_s: float) -> None:
+    def _expire_leases(self) -> None:
         """Redeliver records whose lease has expired, or give them up."""
-        while self._deadlines and self._deadlines[0][0] <= now_s:
-            deadline_s, ack_id = heappop(self._deadlines)
-            lease = self._leased.get(ack_id)
-            if lease is not None and lease.deadline_s == deadline_s:
-                self._end_lease(ack_id)
-                if lease.max_deliveries:
-                    self._consumer.records.miss_deadline(ack_id, lease.max_deliveries, alone=lease.alone)
-                else:
-                    # The record may return forever. Nacks move it to the retry log, so the group can commit beyond it.
-                    self._consumer.records.nack(ack_id, 0, reject=False)
+        for lease in self.leases.end_expired():
+            if lease.max_deliveries:
+                self._consumer.records.miss_deadline(lease.ack_id, lease.max_deliveries, alone=lease.alone)
+            else:
+                # The record may return forever. Nacks move it to the retry log, so the group can commit beyond it.
+                self._consumer.records.nack(lease.ack_id, 0, DEADLINE_MISSED, reject=False)

@@ -95,7 +95,9 @@ class PullWorkloadConsumer(MessagingClient):
 
     async def poll_values(self) -> list[Polled]:
         group, acks, self._acks = self._setup.group, self._acks, []
-        request = pb.PullRequest(group=group, topics=[self._setup.topic], max_wait_ms=1000, ack_deadline_ms=5000)
+        request = pb.PullRequest(
+            group=group, topics=[self._setup.topic], max_records=100, max_wait_ms=1000, ack_deadline_ms=5000
+        )
         async with self._node() as stub:
             if acks:
                 await stub.Acknowledge(pb.AcknowledgeRequest(group=group, ack=acks), timeout=CALL_TIMEOUT_S)

@@ -1,6 +1,5 @@
 """Lists and shows the records that wait for a retry, retries them now, and gives them up."""
 
-import re
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
@@ -26,9 +25,8 @@ from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry, fir
 from ottla.kraft.metadata.errors import ResourceNotFoundError
 from ottla.retries import topic_names
 from ottla.retries.core.attempts import OUTAGE
+from ottla.retries.core.dead_letter_records import parse_reason
 from ottla.retries.dead_letter_topic import DeadLetterTopic
-
-_REASON = re.compile(r"([\w.<>]+): (.*)", re.DOTALL)
 
 
 class RetrySelection(FailureFilter, frozen=True):
@@ -228,8 +226,8 @@ class RetryOperations:
 
 
 def _unmasked_cause(retry: PendingRetry) -> FailureCause:
-    match = _REASON.fullmatch(retry.tries.reason)
-    return FailureCause(match[1], match[2]) if match else FailureCause("", retry.tries.reason)
+    reason = parse_reason(retry.tries.reason)
+    return FailureCause(reason.exception, reason.message)
 
 
 def _summarize(group: str, retries: Sequence[PendingRetry]) -> RetryGroup:

@@ -76,10 +76,10 @@ class AttemptLimit:
         """Return whether a record's next call has to show if it is the one that ends its consumers."""
         return tries.how == ABANDONED and tries.calls + 1 >= self._attempts
 
-    def note_abandon(self, record: PendingRecord, now_ms: int, *, alone: bool) -> bool:
+    def note_abandon(self, record: PendingRecord, now_ms: int, reason: str, *, alone: bool) -> bool:
         """Add a call whose consumer has ended to a record's attempts. Returns whether the record is given up."""
         was_suspected = self.must_be_delivered_alone(record.tries)
-        tries = record.tries = record.tries.after_abandon(alone=alone)
+        tries = record.tries = record.tries.after_abandon(reason, alone=alone)
         if alone and (was_suspected or tries.counted >= self._attempts):
             return True
         if self.must_be_delivered_alone(tries):

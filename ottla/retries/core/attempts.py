@@ -37,6 +37,10 @@ class Attempts(NamedTuple):
     """Whether the handler is proven to work: another key has succeeded since the first failure."""
     reason: str = ""
     """The text of the last failure."""
+    lease: str = ""
+    """If set, the last call is still running in a client, until `due_ms`. Only a node can resume it."""
+    done: bool = False
+    """A call has succeeded after it had ended. The record gets no further call, but its key waits for a running one."""
 
     @property
     def counted(self) -> int:
@@ -58,15 +62,17 @@ class Attempts(NamedTuple):
         failed_ms = now_ms if self.failed_ms < 0 else self.failed_ms
         return self._replace(calls=self.calls + 1, how="", failed_ms=failed_ms, crashes=0, reason=reason)
 
-    def after_abandon(self, *, alone: bool) -> "Attempts":
+    def after_abandon(self, reason: str, *, alone: bool) -> "Attempts":
         """Return the attempts after a consumer has ended with the record. That counts only if it had no other one."""
-        return self._replace(calls=self.calls + 1, how=ABANDONED, excused=self.excused + (not alone))
+        return self._replace(calls=self.calls + 1, how=ABANDONED, excused=self.excused + (not alone), reason=reason)
 
     def for_next_owner(self) -> "Attempts":
         """Return the attempts as the next owner of the partition counts them.
 
         If the last call ended with its process, it counts only if the record ran alone.
         """
+        if self.lease:
+            return self._replace(lease="")
         if self.how == RUNNING:
             return self._replace(how="", excused=self.excused + 1)
         return self._replace(how="") if self.how == ALONE else self

@@ -28,6 +28,7 @@ VERSION = ("ottla-dead-letters-version", b"1")
 """The header with the version of the format. Spring Kafka's dead letters lack it."""
 MESSAGE_MAX, TRACE_MAX = 1_000, 10_000
 _EXCEPTION = ("fqcn", "message", "stacktrace")
+_REASON = re.compile(r"(\S+): (.*)", re.DOTALL)
 _SPRING_SUFFIX = re.compile(r"-retry(-\d+)?|-dlt|\.DLT")
 _SERVICE_SUFFIX = re.compile(rf"([._-].+)?({_SPRING_SUFFIX.pattern})")
 
@@ -57,7 +58,7 @@ class FailureReason(NamedTuple):
     """Why a record was given up."""
 
     exception: str = ""
-    """The qualified name of the exception's class."""
+    """The qualified name of the exception's class, or the name in a client's nack. It has no spaces."""
     message: str = ""
     trace: str = ""
     attempts: int = 0
@@ -68,6 +69,14 @@ class FailureReason(NamedTuple):
     def __str__(self) -> str:
         """Return the text for a log line."""
         return f"{self.exception}: {self.message}" if self.exception else self.message
+
+
+EXPIRED = FailureReason("Expired", "its time to live has passed", non_retryable=True)
+
+
+def parse_reason(text: str) -> FailureReason:
+    """Return the exception and the message in the text of a `FailureReason`."""
+    return FailureReason(match[1], match[2]) if (match := _REASON.fullmatch(text)) else FailureReason(message=text)
 
 
 class DeadLetterRecord(NamedTuple):

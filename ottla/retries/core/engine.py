@@ -29,6 +29,10 @@ suspect nor a new committed offset, the next one handles SERIAL_RECORDS records 
 A node does not run the handlers, so it counts no crashes. It reports a client that disconnects with records in flight
 to `on_abandon`. That, too, can make a record go alone, but only in its client's stream (`HandlerCall.alone`).
 
+A client of Pull may still work on a record when its call has ended here. If it then succeeds (`on_late_success`), the
+record is finished, but its key waits for a newer call that is running. A call can also move to the next owner of the
+partition: `on_hand_over` writes it to the retry log, and `resume_call` continues it.
+
 These must never happen:
 
 - A record runs before an earlier one of its key is finished, except together with it in one batch.
@@ -53,7 +57,15 @@ from ottla.retries.core.attempts import CRASHES_BEFORE_ALONE, Attempts
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.held_records import HeldRecords
-from ottla.retries.core.key_queue import IN_MEMORY, IN_RETRY_LOG, RUNNING, STARTING, AfterDeadLetter, PendingRecord
+from ottla.retries.core.key_queue import (
+    IN_MEMORY,
+    IN_RETRY_LOG,
+    RESOLVING,
+    RUNNING,
+    STARTING,
+    AfterDeadLetter,
+    PendingRecord,
+)
 from ottla.retries.core.key_scheduler import WAITING_MAX, HandlerLimits, KeyScheduler
 from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.pending_writes import PendingWrites
@@ -114,7 +126,9 @@ class RetryEngine:
             retry.after_exhaustion, retry_state, self._records, self._progress, self._writes, self._scheduler
         )
         self._moves.restore()
+        self._leased = retry_state.leased()
         retry_state.keep_only_from(committed)
+        self._last_tried = max(retry_state.tried, default=-1)
         self._first_attempts = FirstAttempts(self._records, self._moves)
         self._held = HeldRecords(self._progress, self._scheduler) if self._limits.exact_commits else None
 
@@ -283,7 +297,7 @@ class RetryEngine:
             tried = self._retry_state.tried.get(offset)
             if tried is not None:
                 record.tries = tried.for_next_owner()
-                if record.tries.calls >= self._retry.in_memory and not record.queue.uses_retry_log:
+                if record.tries.calls >= self._retry.in_memory and not (record.queue.uses_retry_log or tried.lease):
                     record.queue.uses_retry_log = True
                     self._moves.store_and_schedule(record.queue)
                     continue
@@ -310,6 +324,49 @@ class RetryEngine:
         self._health.on_success(call[1])
         if offset in self._chosen_health:
             self._chosen_health.pop(offset).on_success(call[1])
+
+    def on_late_success(self, offset: int, attempt: int) -> bool:
+        """Record that a call has succeeded after it had ended. Returns False if that does not finish the record.
+
+        An attempt that is unknown here was made before a crash, or before the record was redriven.
+        """
+        if offset in self._retry_state.given_up:
+            return False
+        record = self._records.get(offset)
+        if record is None:
+            return self.is_finished(offset)
+        if record.state is RESOLVING or record.tries.done:
+            return True
+        if not 0 < attempt <= record.tries.calls:
+            return False
+        if record.is_busy:
+            self._writes.note_done(record)
+        else:
+            self._finish(record)
+        return True
+
+    def on_hand_over(self, offset: int, lease: str, deadline_ms: int) -> None:
+        """Leave a running call to the next owner. It is the last event for its record."""
+        record = self._end_unsuccessful(offset)
+        record.tries = record.tries._replace(calls=record.tries.calls + 1, due_ms=deadline_ms, lease=lease)
+        self._writes.note_attempts(record)
+
+    def take_leased(self) -> dict[int, Attempts]:
+        """Return the calls that the last owner has handed over, by offset. Each is returned once, when it is known.
+
+        Unless the caller resumes one at once, its record waits until the deadline.
+        """
+        known = [offset for offset in self._leased if self._progress.was_fetched(offset) or self._records.get(offset)]
+        return {offset: self._leased.pop(offset) for offset in known}
+
+    def resume_call(self, offset: int, leased: Attempts, now_ms: int) -> HandlerCall | None:
+        """Continue a call from `take_leased`. Returns None if its record is finished or may not run now."""
+        record = self._records.get(offset)
+        if record is None or record.is_busy or record.queue.records[0] is not record or record.queue.after_dead_letter:
+            return None
+        record.tries, record.logged_tries = record.tries._replace(calls=leased.calls - 1, due_ms=0), leased
+        self._scheduler.take_slot(record, now_ms)
+        return self._call(record)
 
     def on_skip(self, offset: int) -> None:
         """Record that a record is finished without a call of the handler, which says nothing about an outage."""
@@ -403,16 +460,16 @@ class RetryEngine:
             self._writes.note_attempts(record)
         self._wait_until_due(record)
 
-    def on_abandon(self, offset: int, now_ms: int, *, alone: bool, max_attempts: int = 0) -> bool:
+    def on_abandon(self, offset: int, now_ms: int, *, alone: bool, max_attempts: int = 0, reason: str = "") -> bool:
         """Record that a consumer ended without a result for the record. Returns whether the record is given up.
 
         `alone` says that the consumer had no other record. Only then does the call use up an attempt, because a
         consumer with several records may never have looked at this one. When a record has had nearly as many calls as
         it has attempts, it is delivered alone. If that consumer ends, too, the record is given up.
-        `max_attempts` is as in `Failure`.
+        `max_attempts` and `reason` are as in `Failure`.
         """
         record = self._end_unsuccessful(offset)
-        if self._limit_of_call(max_attempts).note_abandon(record, now_ms, alone=alone):
+        if self._limit_of_call(max_attempts).note_abandon(record, now_ms, reason, alone=alone):
             self._moves.give_up(record)
             return True
         self._writes.note_attempts(record)
@@ -503,12 +560,21 @@ class RetryEngine:
         return offset in self._first_attempts if record is None else record.stage is not IN_RETRY_LOG
 
     def is_finished(self, offset: int) -> bool:
-        """Return whether a record was fetched and is finished."""
+        """Return whether a record is known to be finished."""
         return (
-            self._progress.was_fetched(offset)
+            (self._progress.was_fetched(offset) or self._progress.was_finished_before(offset))
             and self._records.get(offset) is None
             and offset not in self._first_attempts
         )
+
+    def is_done(self, offset: int) -> bool:
+        """Return whether a record has had a late success, and only waits for the end of its call."""
+        return (record := self._records.get(offset)) is not None and record.tries.done
+
+    @property
+    def knows_earlier_calls(self) -> bool:
+        """Whether all records are fetched for which earlier owners have logged a call."""
+        return self._progress.was_fetched(self._last_tried)
 
     def count_unfinished(self, offsets: range) -> int:
         """Return how many offsets that were not fetched yet are neither finished nor in the retry log."""

@@ -44,6 +44,12 @@ class PendingWrites:
         record.logged_tries = None
         self.actions.append(StoreAttempt(record.offset, record.dead_letter, record.tries, begins=False))
 
+    def note_done(self, record: PendingRecord) -> None:
+        """Write that a busy record needs no further call."""
+        record.tries = record.tries._replace(done=True, due_ms=0)
+        record.logged_tries = (record.logged_tries or record.tries)._replace(done=True, due_ms=0)
+        self.actions.append(StoreAttempt(record.offset, record.dead_letter, record.logged_tries, begins=False))
+
     def resolve(self, record: PendingRecord, how: Resolution) -> None:
         """Write that a record no longer waits in the retry log."""
         assert not record.is_running, (record.offset, record.state)

@@ -142,6 +142,7 @@ class RecordMoves:
         It goes through the retry log first if it must keep blocking its key, or if an earlier record of its key is only
         in memory. The next owner would otherwise skip that earlier record: see `RetryLogState.has_left_source`.
         """
+        self._retry_state.note_given_up(record.offset)
         earlier = takewhile(lambda other: other is not record, record.queue.records)
         overtakes = any(other.stage is IN_MEMORY and other.state is not RESOLVING for other in earlier)
         if record.stage is IN_MEMORY and (overtakes or self._after is AfterExhaustion.BLOCK):
@@ -206,6 +207,7 @@ class RecordMoves:
         self._writes.collect_dead_letters(key, read_to)
 
     def _add_redriven(self, redriven: RedrivenRecord, key: bytes | None) -> None:
+        self._retry_state.given_up.pop(redriven.offset, None)
         record = self._records.get(redriven.offset)
         if record is None:
             # The record may not have been fetched from the source yet.

@@ -62,7 +62,7 @@ class Resolution(StrEnum):
 class RetryLogRecord(NamedTuple):
     """The content of a retry log record. The names of the fields are those of its headers.
 
-    `attempts`, `due_ms`, `how` and the fields from `excused` to `reason` are those of `Attempts`. `how` can also
+    `attempts`, `due_ms`, `how` and the fields from `excused` to `done` are those of `Attempts`. `how` can also
     be a `Resolution`, or the name of the member that has written the record. The fields in
     `OPTIONAL` are only written if they differ from their defaults.
     """
@@ -83,6 +83,8 @@ class RetryLogRecord(NamedTuple):
     crashes: int = 0
     proven: int = 0
     reason: str = ""
+    lease: str = ""
+    done: int = 0
     after: int = -1
     """The source offset of the key's previous record, if its copy was not acknowledged yet. This copy counts only if
     that one is in the log, too.
@@ -102,6 +104,8 @@ class RetryLogRecord(NamedTuple):
             crashes=self.crashes,
             proven=bool(self.proven),
             reason=self.reason,
+            lease=self.lease,
+            done=bool(self.done),
         )
 
     def headers(self) -> list[Header]:
@@ -112,7 +116,7 @@ class RetryLogRecord(NamedTuple):
 
 OPTIONAL = {
     name: RetryLogRecord._field_defaults[name]
-    for name in ("excused", "failed_ms", "crashes", "proven", "reason", "after", "group")
+    for name in ("excused", "failed_ms", "crashes", "proven", "reason", "lease", "done", "after", "group")
 }
 
 
@@ -130,6 +134,8 @@ def attempt_mark(kind: RetryRecordType, offset: int, dead_letter: int, tries: At
         crashes=tries.crashes,
         proven=int(tries.proven),
         reason=tries.reason,
+        lease=tries.lease,
+        done=int(tries.done),
     )
 
 
@@ -171,6 +177,8 @@ def _mark(fields: Mapping[str, str]) -> RetryLogRecord:
         crashes=int(fields.get("crashes", 0)),
         proven=int(fields.get("proven", 0)),
         reason=fields.get("reason", ""),
+        lease=fields.get("lease", ""),
+        done=int(fields.get("done", 0)),
         after=int(fields.get("after", -1)),
         group=fields.get("group", ""),
     )

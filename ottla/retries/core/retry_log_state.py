@@ -9,6 +9,9 @@ from ottla.retries.core import redrive
 from ottla.retries.core.attempts import ALONE, NOT_YET, RUNNING, Attempts
 from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution, RetryLogRecord, RetryRecordType
 
+GIVEN_UP_MAX = 1000
+"""How many of a partition's latest dead letters are remembered."""
+
 
 class RecordLocation(NamedTuple):
     """Where a copy of a record is: in the retry log, or in the dead-letter topic."""
@@ -50,6 +53,8 @@ class RetryLogState:
         """
         self.redriven_dead_letters: set[int] = set()
         """The numbers of dead letters that were redriven."""
+        self.given_up: dict[int, None] = {}
+        """The offsets of the latest dead letters that were not redriven, oldest first."""
         self.orphans: dict[int, RetryingRecord] = {}
         """Records that waited in the retry log when their topic was deleted, by offset."""
         self.last_offset = -1
@@ -112,7 +117,7 @@ class RetryLogState:
 
     def _forget_source(self) -> None:
         self.last_offset = -1
-        for table in (self._stored_for_retry, self._last_of, self.tried, self.closed):
+        for table in (self._stored_for_retry, self._last_of, self.tried, self.closed, self.given_up):
             table.clear()
 
     def _store_for_retry(self, at: int, key: bytes | None, mark: RetryLogRecord) -> None:
@@ -139,6 +144,12 @@ class RetryLogState:
         if key is not None and dead_letter == FROM_SOURCE:
             self._last_of[key] = max(offset, self._last_of.get(key, -1))
 
+    def note_given_up(self, offset: int) -> None:
+        """Remember that a record of the source has become a dead letter."""
+        self.given_up[offset] = None
+        if len(self.given_up) > GIVEN_UP_MAX:
+            del self.given_up[next(iter(self.given_up))]
+
     def _attempt(self, mark: RetryLogRecord) -> None:
         waiting = self._waiting.get(mark.offset)
         if waiting is None:
@@ -157,6 +168,7 @@ class RetryLogState:
             del self._waiting[mark.offset]
         self.tried.pop(mark.offset, None)
         if mark.how != Resolution.DONE:
+            self.note_given_up(mark.offset)
             self.on_left_source(mark.offset, key, mark.dead_letter)
         if mark.how == Resolution.CLOSED and key is not None:
             self.closed[key] = NOT_YET
@@ -165,6 +177,7 @@ class RetryLogState:
         for offset, dead_letter, at in request.back:
             if dead_letter not in self.redriven_dead_letters:
                 self.redriven_dead_letters.add(dead_letter)
+                self.given_up.pop(offset, None)
                 mark = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=offset, dead_letter=dead_letter)
                 self._waiting[offset] = RetryingRecord(key, mark, RecordLocation(at, among_dead_letters=True))
                 self.on_left_source(offset, key, dead_letter)
@@ -187,6 +200,11 @@ class RetryLogState:
         """Whether the last owner ended while it handled records that are known here."""
         tries = (*self.tried.values(), *(waiting.tries for waiting in self._waiting.values()))
         return any(attempts.how in (RUNNING, ALONE) for attempts in tries)
+
+    def leased(self) -> dict[int, Attempts]:
+        """Return the attempts that the last owner has handed over while they were running, by offset."""
+        tries = self.tried | {offset: waiting.tries for offset, waiting in self._waiting.items()}
+        return {offset: attempts for offset, attempts in tries.items() if attempts.lease}
 
     def waiting(self) -> Iterator[RetryingRecord]:
         """Return the waiting records in the order of the source, which is the order within each key."""

@@ -83,6 +83,10 @@ class SourceProgress:
         """Return whether the offset is before the next one to fetch."""
         return offset < self._next
 
+    def was_finished_before(self, offset: int) -> bool:
+        """Return whether an earlier owner has finished a record that may not be fetched yet."""
+        return offset < self._known_to and offset in self._finished
+
     def count_unfinished(self, offsets: range) -> int:
         """Return how many of these offsets are not finished."""
         start, end = max(offsets.start, self._finished.low), offsets.stop

@@ -16,6 +16,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     GrpcConsume,
 )
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
+from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.simulator.loop import simulate
 from ottla.v1 import messaging_pb2 as pb
@@ -46,6 +47,7 @@ class Idle:
         self.left_in = 0
         self.changed = asyncio.Event()
         self.state = ConsumerState()
+        self.limit = InFlightLimit(1000, 1 << 20)
         self.commits = SimpleNamespace(have_outcomes=False)
         self.records = SimpleNamespace(take_deleted=lambda: 0, has_sent_records=False, is_client_busy=False)
         self.partitions = SimpleNamespace(

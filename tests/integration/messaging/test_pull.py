@@ -7,7 +7,7 @@ from typing import Any
 import grpc
 import pytest
 
-from ottla.cluster.listeners.grpc.handlers.messaging.pull import WAIT_MS_MAX, WAITING_MAX
+from ottla.cluster.listeners.grpc.handlers.messaging.pull import WAIT_MS_MAX
 from ottla.retries import topic_names
 from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import log_pb2
@@ -16,7 +16,7 @@ from tests.support.pulling import publish, pull, texts
 from tests.support.timeouts import LIMIT_S
 
 SHORT_MS = 300
-TOO_MANY = 100
+WORKERS = 1300
 
 
 def test_any_node_serves_pulls_and_acks(ottla_cluster: Cluster, listeners: list[Any]) -> None:
@@ -60,7 +60,7 @@ def test_a_record_that_one_client_does_not_take_waits_for_another_and_holds_up_n
     records += [log_pb2.Record(key_text=key, value_text=key) for key in "bc"]
     listeners[0].Publish(pb.PublishRequest(topic=topic, records=records))
     # A new group may need a moment, so the first call waits for as long as it takes.
-    others = pull(listeners[0], group, topic, max_response_bytes=10_000)
+    others = pull(listeners[0], group, topic, max_records=3, max_response_bytes=10_000)
     small = {"max_response_bytes": 10_000, "max_wait_ms": SHORT_MS}
     assert texts(others) == ["b", "c"]
     listeners[1].Acknowledge(pb.AcknowledgeRequest(group=group, ack=[each.ack_id for each in others]))
@@ -77,7 +77,7 @@ def test_a_record_that_one_client_does_not_take_waits_for_another_and_holds_up_n
 def test_pulled_records_can_be_extended_nacked_or_rejected(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "abc")
-    a, b, c = pull(listeners[0], group, topic)
+    a, b, c = pull(listeners[0], group, topic, max_records=3)
     listeners[1].Acknowledge(
         pb.AcknowledgeRequest(
             group=group, extend=[a.ack_id], nack=[pb.Nack(ack_id=b.ack_id), pb.Nack(ack_id=c.ack_id, reject=True)]
@@ -99,17 +99,15 @@ def test_many_polls_share_the_records(ottla_cluster: Cluster, listeners: list[An
 
 
 @pytest.mark.level("nightly")
-def test_polls_above_the_limit_are_rejected_and_others_are_served(ottla_cluster: Cluster, listeners: list[Any]) -> None:
+def test_more_than_a_thousand_polls_can_wait(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(), ottla_cluster.group()
     request = pb.PullRequest(group=group, topics=[topic], max_records=1, max_wait_ms=WAIT_MS_MAX, text=True)
     ended: SimpleQueue[Any] = SimpleQueue()
-    for _ in range(WAITING_MAX + TOO_MANY):
+    for _ in range(WORKERS):
         listeners[0].Pull.future(request, timeout=LIMIT_S).add_done_callback(ended.put)
-    # The others wait, as there are no records yet.
-    refused = [ended.get(timeout=LIMIT_S) for _ in range(TOO_MANY)]
-    assert {poll.code() for poll in refused} == {grpc.StatusCode.UNAVAILABLE}
-    publish(listeners[0], topic, [f"key {each}" for each in range(WAITING_MAX)])
-    served = [ended.get(timeout=LIMIT_S) for _ in range(WAITING_MAX)]
+    assert not pull(listeners[0], group, topic, max_wait_ms=SHORT_MS)
+    publish(listeners[0], topic, [f"key {each}" for each in range(WORKERS)])
+    served = [ended.get(timeout=LIMIT_S) for _ in range(WORKERS)]
     assert all(len(poll.result().records) == 1 for poll in served)
 
 

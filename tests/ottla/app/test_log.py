@@ -8,6 +8,7 @@ import pytest
 from ottla import App, DeadLetter, Exponential, Message, Retry, RetryLater
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
+from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.ports import NewRecord
 from ottla.retries.record_log_lines import RecordLogLines
 from ottla.simulator.loop import simulate
@@ -114,7 +115,7 @@ def test_only_a_node_omits_records_given_up_without_an_exception(
 ) -> None:
     limited_log = RecordLogLines("orders-0", ManualClock(), in_app=in_app)
     for offset in range(50):
-        limited_log.write_given_up(offset, 1, "by hand")
+        limited_log.write_given_up(offset, 1, FailureReason(message="by hand"))
     limited_log.report_omitted(is_last=True)
     assert caplog.text.count("is given up") == (50 if in_app else 20)
     assert ("30 more such lines" in caplog.text) != in_app

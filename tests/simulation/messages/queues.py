@@ -11,6 +11,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.simulator.cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
@@ -30,20 +31,25 @@ class Queue:
     def __init__(self, cluster: SimCluster) -> None:
         self.cluster = cluster
         self.topic = TOPIC
+        self.brokers: Sequence[Broker] = ()
+        """The nodes that get the calls; by default all."""
+        self.waiting: SharedLimit | None = None
         self._rng = cluster.stream("clients")
 
     def broker(self) -> Broker:
-        return self._rng.choice(self.cluster.brokers())
+        return self._rng.choice(self.brokers or self.cluster.brokers())
 
     def _listener(self) -> GrpcPull:
         broker = self.broker()
-        return GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, TrafficCounters())
+        return GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, TrafficCounters(), self.waiting)
 
-    async def publish(self, *jobs: str, partition: int = 0, key: str | None = None) -> None:
+    async def publish(self, *jobs: str, partition: int = 0, key: str | None = None, ttl_ms: int = 0) -> None:
         broker = self.broker()
         publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
-        records = [log_pb2.Record(value_text=job, key=key and key.encode()) for job in jobs]
-        await publisher.publish(ANYBODY, pb.PublishRequest(topic=self.topic, partition=partition, records=records), 30)
+        records = [log_pb2.Record(value_text=job, key=key.encode() if key else None) for job in jobs]
+        await publisher.publish(
+            ANYBODY, pb.PublishRequest(topic=self.topic, partition=partition, records=records, ttl_ms=ttl_ms), 30
+        )
 
     async def pull(self, **options: Any) -> Sequence[pb.ReceivedRecord]:
         return (await self.pull_response(**options)).records
@@ -54,6 +60,7 @@ class Queue:
             topics=options.pop("topics", [self.topic]),
             max_wait_ms=options.pop("max_wait_ms", WAIT_MS),
             ack_deadline_ms=options.pop("ack_deadline_ms", DEADLINE_MS),
+            max_records=options.pop("max_records", 100),
             text=True,
             **options,
         )
@@ -96,6 +103,16 @@ class Queue:
         if topic not in self.broker().admin.image.topics_by_name:
             return []
         return await self.pull(group="operator", topics=[topic])
+
+
+def now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+async def next_records(line: Line) -> Sequence[pb.ReceivedRecord]:
+    while not (records := (await line.hear()).records):
+        pass
+    return records
 
 
 def jobs(records: Sequence[pb.ReceivedRecord]) -> list[str]:

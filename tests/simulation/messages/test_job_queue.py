@@ -72,7 +72,7 @@ async def test_missed_deadlines_still_count_when_the_group_is_read_anew(pause: s
     async with job_queue("crash", "other") as queue:
         assert len(await queue.pull(max_deliveries=2)) == 2
         (coordinator,) = (each for each in queue.cluster.brokers() if GROUP in each.messaging.pulls._groups)
-        await until(lambda: not coordinator.messaging.pulls._groups[GROUP]._leased, SETTLE_S, "the deadline")
+        await until(lambda: not coordinator.messaging.pulls._groups[GROUP].leases, SETTLE_S, "the deadline")
         if pause == "move":
             await queue.cluster.node(coordinator.node_id).leave()
         await until(lambda: not coordinator.messaging.pulls._groups, 2 * IDLE_S, "the release of the partition")

@@ -76,7 +76,9 @@ async def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters()
         await asyncio.sleep(1 if len(received) == 1 else 0)
     assert received.count("urgent") == 50
     assert 35 <= received[:50].count("urgent") < 50
-    dead_letters = await pulls.pull(ANYBODY, pb.PullRequest(group="audit", topics=["shop.dead-letters"]), None)
+    dead_letters = await pulls.pull(
+        ANYBODY, pb.PullRequest(group="audit", topics=["shop.dead-letters"], max_records=10), None
+    )
     assert [delivered.record.key for delivered in dead_letters.records] == [b"old 0", b"old 1", b"old 2"]
     assert sum(node.environment.counters.consumers.expired for node in cluster.brokers()) == 3
     await cluster.stop()

@@ -153,7 +153,7 @@ async def test_a_record_is_redelivered_after_its_ack_deadline() -> None:
     assert asyncio.get_running_loop().time() - began_s >= 0.9 * DEADLINE_MS / 1000
     assert (first.delivery, again.delivery) == (1, 2)
     late = pb.AcknowledgeRequest(group=GROUP, ack=[first.ack_id])
-    assert (await listeners[2].acknowledge(ANYBODY, late, None)).ack_lost == [first.ack_id]
+    assert (await listeners[2].acknowledge(ANYBODY, late, None)).ack_lost == []
     in_time = pb.AcknowledgeRequest(group=GROUP, ack=[again.ack_id])
     assert not (await listeners[2].acknowledge(ANYBODY, in_time, None)).ack_lost
     await cluster.stop()

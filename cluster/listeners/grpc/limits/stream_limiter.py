@@ -33,6 +33,8 @@ class StreamLimiter:
     def __init__(self, limit_bytes: int = MAX_STREAMS_BYTES) -> None:
         self._limit = SharedLimit(limit_bytes)
         self._unread_bytes = Counter[str]()
+        self.waiting_pulls = SharedLimit(limit_bytes // STREAM_BYTES // 2)
+        """Pulls that may wait get half of the slots. The rest stays free for streams, and for pulls that find a job."""
 
     def open_slot(self, principal: str) -> "StreamSlot":
         """Count one stream until the returned context manager ends. Raises TooManyStreamsError."""

@@ -10,6 +10,8 @@ import pytest
 
 from ottla.cluster.messaging.consumers import pulled_group
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
+from ottla.cluster.messaging.consumers.leases import Leases
+from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, NegativeAck
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
 
 
@@ -20,6 +22,7 @@ class Leaver:
         self.changed = asyncio.Event()
         self.state = ConsumerState()
         self.commits = self
+        self.records = mock_consumer().records
 
     def leave(self, max_wait_s: float) -> None:
         assert not self.state.is_leaving, "it leaves already"
@@ -39,6 +42,8 @@ class Leaver:
 def mock_consumer() -> Mock:
     consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
     consumer.partitions.lost.error.return_value = None
+    consumer.records.leases = Leases(asyncio.get_running_loop().time, lambda: True)
+    consumer.records.end_if_done.return_value = False
     return consumer
 
 
@@ -79,11 +84,11 @@ async def test_settled_leases_are_forgotten_before_their_deadline() -> None:
     for number in range(1, 100):
         await group.pull(f"{number}", 1, 1, 1.0, 43_200.0)
         group.return_unprocessed(f"{number}")
-    assert len(group._deadlines) <= 4
+    assert len(group.leases._deadlines) <= 4
     running = asyncio.get_running_loop().create_task(group.run_until_idle())
     await asyncio.sleep(11)
     running.cancel()
-    consumer.records.nack.assert_called_once_with("0", 0, reject=False)
+    consumer.records.nack.assert_called_once_with("0", 0, DEADLINE_MISSED, reject=False)
 
 
 @pytest.mark.virtual_time
@@ -122,7 +127,7 @@ async def test_a_busy_group_does_not_keep_the_ids_of_ended_leases(ending: str) -
             case "ack":
                 await group.acknowledge([ack_id])
             case "nack":
-                group.nack(ack_id, 0, reject=False)
+                group.nack(NegativeAck(ack_id, 0, reject=False))
             case "return":
                 group.return_unprocessed("", [ack_id])
             case "deadline":

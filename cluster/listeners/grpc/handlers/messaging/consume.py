@@ -14,8 +14,10 @@ from ottla.cluster.listeners.grpc.handlers.messaging.processing_limit import (
     ProcessingTimeoutError,
 )
 from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
-from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_delay, check_group, check_topics
+from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_group, check_topics, checked_nack
 from ottla.cluster.listeners.grpc.limits.bounds import check_entries
+from ottla.cluster.messaging.consumers import adaptive_window
+from ottla.cluster.messaging.consumers.adaptive_window import AdaptiveWindow
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
@@ -34,7 +36,6 @@ from ottla.v1 import messaging_pb2 as pb
 
 log = get_logger("consumers")
 
-DEFAULT_RECORDS = 1000
 DEFAULT_BYTES = 4 << 20
 DEFAULT_RESPONSE_BYTES = 4_000_000
 RECORDS_MAX, BYTES_MAX, RESPONSE_BYTES_MAX = 100_000, 64 << 20, 64 << 20
@@ -152,7 +153,7 @@ class GrpcConsume:
             ),
             latest=subscription.start == pb.START_POSITION_LATEST,
             by_key=subscription.order != pb.DELIVERY_ORDER_PIPELINED,
-            max_records=min(subscription.max_outstanding_records or DEFAULT_RECORDS, RECORDS_MAX),
+            max_records=min(subscription.max_outstanding_records or adaptive_window.RECORDS_MAX, RECORDS_MAX),
             max_bytes=min(subscription.max_outstanding_bytes or DEFAULT_BYTES, BYTES_MAX),
             max_deliveries=subscription.max_deliveries,
             priorities=checked_priorities(subscription.priorities, topics),
@@ -191,6 +192,9 @@ class _ConsumeSession:
         self._sent_leaving = False
         self._max_deliveries = subscription.max_deliveries
         self._group = subscription.group
+        self._window: AdaptiveWindow | None = None
+        if not subscription.max_outstanding_records:
+            self._window = AdaptiveWindow(consumer.limit, processing_timers, consumer.changed)
         self.processing = ProcessingLimit(
             subscription.max_processing_ms, processing_timers, lambda: stream.is_throttled, self._remove_member
         )
@@ -220,6 +224,8 @@ class _ConsumeSession:
         else:
             # The client still gets the records that are available now, for reading only.
             consumer.state.apply_event("half-close")
+            if self._window is not None:
+                self._window.open_fully()
             self.stop_keepalives()
             consumer.changed.set()
 
@@ -231,13 +237,15 @@ class _ConsumeSession:
             )
         consumer = self._consumer
         consumer.check_rights()
+        free_before = consumer.limit.free_records
         if message.ack:
             consumer.records.acknowledge(message.ack)
         if message.ack_through:
             consumer.records.acknowledge(message.ack_through, through=True)
         for nack in message.nack:
-            check_delay(nack.delay_ms)
-            consumer.records.nack(nack.ack_id, nack.delay_ms, reject=nack.reject)
+            consumer.nack(checked_nack(nack))
+        if self._window is not None and (settled := consumer.limit.free_records - free_before):
+            self._window.note_settled(settled)
         if message.drain:
             consumer.drain()
 
@@ -347,12 +355,14 @@ class _ConsumeSession:
             consumer.records.return_held_record()
         while not has_loss and (records := consumer.take_records(max_bytes, MAX_RECORDS_PER_RESPONSE)):
             for record in records:
-                put(response.records.add(), record, text=self._text)
+                put(response.records.add(), record, consumer.records.last_failure(record), text=self._text)
             if len(records) > 1 or response.ByteSize() <= self._max_bytes:
                 break
             self._nack_too_large(records[0], response.ByteSize())
             response.Clear()
         count_delivered(response.records, self._traffic)
+        if self._window is not None:
+            self._window.note_if_full()
         if deleted := consumer.records.take_deleted():
             response.deleted_records = deleted
         if consumer.commits.have_outcomes:

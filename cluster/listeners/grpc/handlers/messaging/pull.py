@@ -6,10 +6,11 @@ from itertools import accumulate
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
-from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_delay, check_group, check_topics
+from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_group, check_topics, checked_nack
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.messaging.consumers.consumer_options import checked_priorities
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
-from ottla.cluster.messaging.consumers.pull_service import Acknowledge, NegativeAck, PullService, Receive, ReturnRecords
+from ottla.cluster.messaging.consumers.pull_service import Acknowledge, PullService, Receive, ReturnRecords
 from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
@@ -19,15 +20,15 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.records import PULL_OPTIONS_LEVEL
 from ottla.v1 import messaging_pb2 as pb
 
-DEFAULT_RECORDS, RECORDS_MAX = 100, 10_000
+DEFAULT_RECORDS, RECORDS_MAX = 1, 10_000
 DEFAULT_WAIT_MS, WAIT_MS_MAX = 20_000, 50_000
 DEFAULT_DEADLINE_MS, DEADLINE_MS_MAX = 30_000, 12 * 60 * 60 * 1000
 DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX = 4_000_000, 18 << 20
 """Every gRPC client accepts messages of the default size. The maximum is larger than the largest record and fits into a
 frame between nodes.
 """
-WAITING_MAX = 1000
-"""Number of pulls that one listener serves at a time, without the reserve; most of them wait for records."""
+LOOK_MS = 1
+"""The wait of a pull that may only look for records."""
 ACKNOWLEDGE_TIMEOUT_S = 15.0
 DEADLINE_FRACTION = 0.9
 
@@ -36,14 +37,20 @@ class GrpcPull:
     """Validates the requests of clients and passes them to the service."""
 
     def __init__(
-        self, pulls: PullService, metadata_view: MetadataView, authorizer: Authorizer, traffic: TrafficCounters
+        self,
+        pulls: PullService,
+        metadata_view: MetadataView,
+        authorizer: Authorizer,
+        traffic: TrafficCounters,
+        waiting: SharedLimit | None = None,
     ) -> None:
+        """`waiting` limits the number of pulls that may wait for records."""
         self._pulls = pulls
         self._metadata_view = metadata_view
         self._authorizer = authorizer
         self._traffic = traffic
         self._round_limiter = RoundLimiter()
-        self._waiting = SharedLimit(WAITING_MAX)
+        self._waiting = waiting or StreamLimiter().waiting_pulls
 
     async def pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
         """Lease records to the client. Raises TooManyPullsError, NotServingError and PeerGoneError if the client may
@@ -52,16 +59,16 @@ class GrpcPull:
         # A hundred thousand pulls may arrive at once, and other requests must run in between.
         await self._round_limiter.acquire()
         if not self._waiting.has_room(caller.principal):
-            raise TooManyPullsError(
-                f"{self._waiting.total} pulls are already waiting on this listener: retry later, or use Consume"
-            )
+            return await self._pull(caller, request, time_left_s, may_wait=False)
         self._waiting.add(caller.principal)
         try:
-            return await self._pull(caller, request, time_left_s)
+            return await self._pull(caller, request, time_left_s, may_wait=True)
         finally:
             self._waiting.release(caller.principal)
 
-    async def _pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
+    async def _pull(
+        self, caller: Caller, request: pb.PullRequest, time_left_s: float | None, *, may_wait: bool
+    ) -> pb.PullResponse:
         check_group(request.group)
         self._check_queue_options(request)
         if request.topics:
@@ -78,7 +85,7 @@ class GrpcPull:
             _checked_option(
                 "max_response_bytes", request.max_response_bytes, DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX
             ),
-            wait_ms,
+            wait_ms if may_wait else LOOK_MS,
             deadline_ms,
             checked_priorities(request.priorities, request.topics),
             request.dead_letter_expired,
@@ -86,9 +93,14 @@ class GrpcPull:
             latest=request.start == pb.START_POSITION_LATEST,
         )
         pulled = await self._pulls.pull_records(receive, _max_wait_s(math.inf, time_left_s))
+        if wait_ms > receive.wait_ms and not (pulled.records or pulled.deleted):
+            raise TooManyPullsError(
+                f"group {request.group} has no record now, and {self._waiting.total} pulls are already waiting at this "
+                "node: retry later, or at another node"
+            )
         response = pb.PullResponse(deleted_records=pulled.deleted or None)
         for record in pulled.records:
-            put(response.records.add(), record, text=request.text)
+            put(response.records.add(), record, pulled.failures.get(record.ack_id, ""), text=request.text)
         count_delivered(response.records, self._traffic)
         return response
 
@@ -126,13 +138,11 @@ class GrpcPull:
     ) -> pb.AcknowledgeResponse:
         """Process acknowledgements; this returns when they are durable. Raises the same errors as `pull`."""
         check_group(request.group)
-        for nack in request.nack:
-            check_delay(nack.delay_ms)
         settle = Acknowledge(
             caller,
             request.group,
             list(request.ack),
-            [NegativeAck(nack.ack_id, nack.delay_ms, nack.reject) for nack in request.nack],
+            [checked_nack(nack) for nack in request.nack],
             list(request.extend),
         )
         lost = await self._pulls.settle(settle, _max_wait_s(ACKNOWLEDGE_TIMEOUT_S, time_left_s))

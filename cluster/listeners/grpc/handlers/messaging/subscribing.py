@@ -1,4 +1,4 @@
-"""Checks group names, subscribed topics and delays."""
+"""Checks group names, subscribed topics and nacks."""
 
 from collections.abc import Sequence
 
@@ -6,9 +6,11 @@ from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.topics import compiled
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
+from ottla.cluster.messaging.consumers.nacks import NegativeAck
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
+from ottla.v1 import messaging_pb2 as pb
 
 GROUP_MAX = 200
 """Maximum length of a group's name: the names of its retry and dead-letter topics begin with it."""
@@ -54,7 +56,8 @@ async def check_topics(
         raise UnknownTopicError(f"there is no topic {missing[0]!r}: `ottla topics create {missing[0]}` creates it")
 
 
-def check_delay(delay_ms: int) -> None:
-    """Raise InvalidRequestError if a delay is negative or longer than a week."""
-    if not 0 <= delay_ms <= DELAY_MS_MAX:
-        raise InvalidRequestError(f"a delay of {delay_ms} ms is invalid: use 0 to {DELAY_MS_MAX} (one week)")
+def checked_nack(nack: pb.Nack) -> NegativeAck:
+    """Return a client's nack. Raises InvalidRequestError if its delay is negative or longer than a week."""
+    if not 0 <= nack.delay_ms <= DELAY_MS_MAX:
+        raise InvalidRequestError(f"a delay of {nack.delay_ms} ms is invalid: use 0 to {DELAY_MS_MAX} (one week)")
+    return NegativeAck.bounded(nack.ack_id, nack.delay_ms, nack.reason.name, nack.reason.message, reject=nack.reject)

@@ -1,0 +1,124 @@
+"""The leases of a group's pulled records, and what lets them outlive the node that has granted them. Pure.
+
+When a member gives up a partition, it writes its leases to the retry log, as attempts that are due at their deadlines.
+The next member for Pull resumes them with their ack ids. Any other owner just waits until they are due.
+
+An ack id must never finish another record with the same offset. So it contains the partition's *tag*, a random name
+that Pull keeps in the metadata of the group's commits. A reset of the offsets removes the tag, and so does the deletion
+of the group or the topic. The coordinator also finds the partition of an ack id that way, while nobody reads the group.
+"""
+
+import re
+from collections.abc import Callable, Iterator
+from heapq import heapify, heappop, heappush
+
+import msgspec
+
+_TAG = re.compile(r";leases=([0-9a-f]{1,12})")
+
+
+def tag_in(metadata: str) -> str:
+    """Return the tag in a commit's metadata, or "" if it has none."""
+    return match[1] if (match := _TAG.search(metadata)) else ""
+
+
+def with_tag(metadata: str, tag: str) -> str:
+    """Add a tag to a commit's metadata. It precedes the `RetrySummary`, which must be last."""
+    ranges, separator, summary = metadata.partition(";")
+    return f"{ranges};leases={tag}{separator}{summary}"
+
+
+def without_tag(metadata: str) -> str:
+    """Undo `with_tag`."""
+    return _TAG.sub("", metadata)
+
+
+class Lease(msgspec.Struct, frozen=True):
+    """The terms on which a client has a record. The retry log stores them as JSON, so new fields need defaults."""
+
+    ack_id: str
+    pull_id: str
+    duration_s: float
+    max_deliveries: int
+    alone: bool
+    """Whether the pull got no other record."""
+
+    def text(self) -> str:
+        """Return the text for the retry log."""
+        return msgspec.json.encode(self).decode()
+
+
+def parse_lease(text: str) -> Lease | None:
+    """Undo `Lease.text`. Returns None for other text, because a user may have written to the retry log by hand."""
+    try:
+        return msgspec.json.decode(text, type=Lease)
+    except msgspec.DecodeError:
+        return None
+
+
+class Leases:
+    """Finds leases by their ack id, by their pull, and by their deadline."""
+
+    def __init__(self, now_s: Callable[[], float], can_move: Callable[[], bool]) -> None:
+        self._now_s = now_s
+        self.can_move = can_move
+        """Returns whether all nodes send acknowledgements to the coordinator, instead of the node in the ack id."""
+        self._leases: dict[str, tuple[Lease, float]] = {}
+        """Each with its deadline, by ack id."""
+        self._by_pull: dict[str, dict[str, None]] = {}
+        """The ack ids of each pull, in the order of their delivery."""
+        self._deadlines: list[tuple[float, str]] = []
+
+    def __len__(self) -> int:
+        return len(self._leases)
+
+    def grant(self, lease: Lease, left_s: float) -> None:
+        """Add or renew a lease, which ends in `left_s`."""
+        deadline_s = self._now_s() + left_s
+        self._leases[lease.ack_id] = lease, deadline_s
+        self._by_pull.setdefault(lease.pull_id, {})[lease.ack_id] = None
+        heappush(self._deadlines, (deadline_s, lease.ack_id))
+        if len(self._deadlines) > 2 * len(self._leases):
+            # Most entries belong to settled or renewed leases, and their deadlines may be hours away.
+            self._deadlines = [(ends_s, ack_id) for ack_id, (_, ends_s) in self._leases.items()]
+            heapify(self._deadlines)
+
+    def extend(self, ack_id: str) -> bool:
+        """Restart the time of a lease. Returns False if it has ended."""
+        if (entry := self._leases.get(ack_id)) is not None:
+            self.grant(entry[0], entry[0].duration_s)
+        return entry is not None
+
+    def left_s(self, ack_id: str) -> float:
+        """Return the time until the deadline; 0 without a lease."""
+        entry = self._leases.get(ack_id)
+        return 0.0 if entry is None else max(0.0, entry[1] - self._now_s())
+
+    def end(self, ack_id: str) -> Lease | None:
+        """Forget a record's lease, and return it if it had one."""
+        if (entry := self._leases.pop(ack_id, None)) is None:
+            return None
+        lease = entry[0]
+        ack_ids = self._by_pull[lease.pull_id]
+        del ack_ids[ack_id]
+        if not ack_ids:
+            del self._by_pull[lease.pull_id]
+        return lease
+
+    def of_pull(self, pull_id: str) -> tuple[str, ...]:
+        """Return the ack ids that a pull still has."""
+        return tuple(self._by_pull.get(pull_id, ()))
+
+    @property
+    def next_deadline_s(self) -> float | None:
+        """Return when `end_expired` may have a lease."""
+        return self._deadlines[0][0] if self._deadlines else None
+
+    def end_expired(self) -> Iterator[Lease]:
+        """End the leases whose deadline has come, and yield them."""
+        now_s = self._now_s()
+        while self._deadlines and self._deadlines[0][0] <= now_s:
+            deadline_s, ack_id = heappop(self._deadlines)
+            if (entry := self._leases.get(ack_id)) is not None and entry[1] == deadline_s:
+                self.end(ack_id)
+                yield entry[0]
