@@ -76,6 +76,10 @@ class SimCall:
         """Return the client's address."""
         return "ipv4:127.0.0.1:50000"
 
+    def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
+        """Return the call's headers. Simulated clients send none."""
+        return ()
+
     def time_remaining(self) -> float | None:
         """Return the seconds until the client's timeout."""
         return None if self._ends_s is None else self._ends_s - asyncio.get_running_loop().time()
