@@ -306,7 +306,9 @@ class BrokerLease:
         if self._confirmed_ms is not None:
             self._end_ms = self._confirmed_ms + self._session_timeout_ms
         if self._deposed_ms is not None:
-            self._end_ms = min(self._end_ms, self._deposed_ms + self._suspect_ms)
+            # A successor of 0.5.0 waits for one heartbeat interval, however long the session is.
+            left_ms = min(self._suspect_ms, round(1000 * self._heartbeat_interval_s))
+            self._end_ms = min(self._end_ms, self._deposed_ms + left_ms)
         if (until_ms := self._unrivalled_until_ms()) is not None:
             self._replaceable_ms = until_ms
         if self._replaceable_ms is not None:

@@ -67,7 +67,7 @@ def test_a_partition_is_served_under_the_lease_only() -> None:
     async def work(cluster: SimCluster) -> None:
         broker = broker_of(cluster, leader_id(cluster))
         assert broker.partitions.serve(TOPIC, 0).leader().in_flight is False
-        broker.lease._end_ms = 0
+        broker.lease._end_ms = broker.lease._confirmed_ms = 0
         with pytest.raises(NotLeaderOrFollowerError, match="has an expired lease"):
             broker.partitions.serve(TOPIC, 0)
 
