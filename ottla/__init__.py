@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from ottla.client.errors import ClosedError as ClosedError
     from ottla.client.errors import DeliveryTimeoutError as DeliveryTimeoutError
     from ottla.client.errors import ForkedError as ForkedError
+    from ottla.client.errors import MisplacedKeyError as MisplacedKeyError
     from ottla.client.errors import NoBrokerError as NoBrokerError
     from ottla.client.errors import NoOffsetError as NoOffsetError
     from ottla.client.errors import ProducerFencedError as ProducerFencedError
@@ -101,6 +102,7 @@ _HOMES = {
     "Exponential": "ottla.retries.core.policy",
     "ForkedError": "ottla.client.errors",
     "Message": "ottla.app.handlers.message",
+    "MisplacedKeyError": "ottla.client.errors",
     "NoBrokerError": "ottla.client.errors",
     "NoOffsetError": "ottla.client.errors",
     "OffsetAndMetadata": "ottla.client.records",

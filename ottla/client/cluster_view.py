@@ -65,6 +65,7 @@ class TopicView(msgspec.Struct):
     replicas: frozenset[int] = frozenset()
     """The nodes that have any of its partitions. Only a client with a configuration collects them."""
     uses_object_store: bool = False
+    has_retention: bool = False
 
     @property
     def available(self) -> list[int]:
@@ -365,6 +366,7 @@ class ClusterView:
             view = self.topics[topic.name] = TopicView(topic.topic_id)
         view.max_message_bytes = topic.max_message_bytes
         view.uses_object_store = topic.uses_object_store
+        view.has_retention = topic.has_retention
         if self.config is not None:
             view.replicas = frozenset(replica for partition in topic.partitions for replica in partition.replicas)
         for partition in sorted(topic.partitions, key=lambda partition: partition.partition):

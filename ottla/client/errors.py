@@ -182,6 +182,25 @@ class NoValueStoreError(ClaimCheckError):
     """A record has a claim check, and the client has no `claim.check.url`."""
 
 
+class MisplacedKeyError(ClientError):
+    """A key of a table has a value in another partition than the one that `update` writes it to. Other keys work.
+
+    Args:
+        message: The cause and the remedy.
+        key: The key.
+        partitions: The partitions in which it has a value.
+        home_partition: The partition that `update` writes it to.
+    """
+
+    code = ErrorCode.INVALID_RECORD
+
+    def __init__(self, message: str, key: bytes, partitions: list[int], home_partition: int) -> None:
+        super().__init__(message)
+        self.key = key
+        self.partitions = partitions
+        self.home_partition = home_partition
+
+
 class NoPartitionError(ClientError):
     """The topic has no partition with that number."""
 

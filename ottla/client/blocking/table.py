@@ -17,8 +17,12 @@ class Table(Mapping[bytes, bytes]):
     quick, and cannot call their blocking methods.
     """
 
-    def __init__(self, topic: str, bootstrap: BootstrapOrConfig = None, *, timeout_s: float = 60) -> None:
-        self._client = background.run_blocking(call_in_loop(lambda: AsyncTable(topic, bootstrap, timeout_s=timeout_s)))
+    def __init__(
+        self, topic: str, bootstrap: BootstrapOrConfig = None, *, timeout_s: float = 60, allow_expiry: bool = False
+    ) -> None:
+        self._client = background.run_blocking(
+            call_in_loop(lambda: AsyncTable(topic, bootstrap, timeout_s=timeout_s, allow_expiry=allow_expiry))
+        )
 
     def start(self) -> Self:
         """Read the topic, and return when the table has caught up."""
@@ -39,11 +43,14 @@ class Table(Mapping[bytes, bytes]):
 
     @property
     def is_stale(self) -> bool:
-        """Whether the table has lost its connection, and has not caught up since. It keeps its old values meanwhile."""
+        """Whether the table has not caught up since it lost its connection, or an open transaction holds it back."""
         return self._client.is_stale
 
     def __getitem__(self, key: bytes) -> bytes:
         return self._client[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._client
 
     def __len__(self) -> int:
         return len(self._client)

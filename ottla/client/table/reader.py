@@ -1,15 +1,18 @@
 """Keeps the values of a table current with Read, through failures of nodes.
 
 One call of Read is open at a time, and each continues at the cursor of the one before. Only a call's `caught_up` proves
-that the values are current, as of the start of that call. So a refresh begins a new call, and so does the reader itself
-after half of `delete.retention.ms`.
+that the values are current, as of the start of that call. So a refresh begins a new call.
 
-If the cursor is out of range, or compaction may have removed a tombstone that was not read, the reader fills a new
-state from the beginning of the topic. A state must never be visible before it has caught up.
+If the cursor is out of range, the reader fills a new state from the beginning of the topic. A state must never be
+visible before it has caught up.
+
+Below metadata level 8, nodes do not notice that compaction may have removed a tombstone that was not read. The reader
+then keeps the time itself, and begins a new call after half of `delete.retention.ms` to renew it.
 """
 
 import asyncio
 import logging
+import math
 import random
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,7 +35,8 @@ from ottla.client.errors import (
     plain_reason,
     raise_error,
 )
-from ottla.client.table.state import Retention, TableState
+from ottla.client.table.holds import Holds
+from ottla.client.table.state import MIN_DELETE_RETENTION_MS, Retention, TableState
 from ottla.common.clock import wall_ms
 from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
@@ -47,25 +51,27 @@ MAX_PARTITIONS = 200
 KEEPALIVE_MS, SILENCE_S = 1000, 3.0
 """The node responds every second, so three seconds of silence mean that it hangs."""
 RETRY_S, MAX_BACKOFF_S = 0.25, 5.0
+RETENTION_CHECK_S = 10.0
 OUT_OF_RANGE = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.POSITION_OUT_OF_RANGE, ErrorCode.INCONSISTENT_TOPIC_ID)
 
 
 class TableReader:
     """Owns the state of a table."""
 
-    def __init__(self, view: ClusterView, topic: str, rng: random.Random) -> None:
+    def __init__(self, view: ClusterView, topic: str, rng: random.Random, *, allow_expiry: bool) -> None:
         self._view = view
         self._topic = topic
         self._rng = rng
+        self._allow_expiry = allow_expiry
         self.state = TableState(wall_ms())
         """The visible state."""
         self._filling = self.state
         """The state that receives the records. During a rebuild, it is not the visible one."""
         self.problem: Exception | None = NoBrokerError("no node has responded yet")
-        """Why the values may be stale; None while they are current."""
+        """Why the values of all partitions may be stale; None while the reader follows the topic."""
+        self.holds = Holds()
         self._permanent_error: BaseException | None = None
         self._retention = Retention()
-        self._has_warned = False
         self._backoff_s = 0.0
         self._calls = 0
         self._caught_up_call = 0
@@ -110,12 +116,37 @@ class TableReader:
                 if error.code in OUT_OF_RANGE:
                     self._rebuild(str(error))
                 elif error.retriable:
-                    self.problem = error
+                    self.problem, self.holds = error, Holds()
                 else:
                     raise self._explain(error) from None
                 # The random part keeps many instances from calling together again and again.
                 await asyncio.sleep(RETRY_S + self._rng.uniform(0, self._backoff_s))
                 self._backoff_s = min(2 * self._backoff_s + RETRY_S, MAX_BACKOFF_S)
+
+    async def watch_retention(self) -> None:
+        """Warn if the topic of an open table gets a retention. Runs until cancelled."""
+        while not self._allow_expiry:
+            await asyncio.sleep(RETENTION_CHECK_S)
+            try:
+                # Unlike the settings, the metadata needs no further right.
+                await self._view.refresh([self._topic])
+                if self._has_retention != bool(self._retention.deleted_by):
+                    await self._describe_retention()
+            except (ClientError, grpc.aio.AioRpcError) as error:
+                # If it lasts, the reading fails, too, and reports it.
+                log.debug("cannot check the retention of %s: %s", self._topic, error)
+
+    @property
+    def _has_retention(self) -> bool:
+        topic = self._view.topics.get(self._topic)
+        return topic is not None and topic.has_retention
+
+    @property
+    def _sync_limit_ms(self) -> float:
+        """How long the state may go without catching up, as far as the reader must check that itself."""
+        if self._filling.node_checks_tombstones:
+            return math.inf
+        return max(self._retention.delete_retention_ms, MIN_DELETE_RETENTION_MS)
 
     def _notify(self) -> None:
         self._changed.set()
@@ -153,28 +184,27 @@ class TableReader:
         (described,) = (
             await self._view.call(lambda stub, timeout: stub.DescribeConfigs(request, timeout=timeout))
         ).resources
-        if int(described.error.code) in DENIALS:
-            return
         if described.error.code == common_pb2.ERROR_CODE_UNKNOWN_TOPIC_OR_PARTITION:
             raise NoBrokerError(f"a node does not know the topic {self._topic} yet")
-        raise_error(described)
-        self._retention = Retention.of(self._topic, {entry.name: entry.value for entry in described.entries})
-        if self._retention.deleting_settings and not self._has_warned:
-            self._has_warned = True
-            log.warning(
-                "the table %s loses each key whose latest record is deleted by %s: to keep them, run "
-                "`ottla topics alter %s --config cleanup.policy=compact`",
-                self._topic,
-                " or ".join(self._retention.deleting_settings),
-                self._topic,
-            )
+        if int(described.error.code) in DENIALS:
+            retention = Retention(deleted_by="retention.ms or retention.bytes" if self._has_retention else "")
+        else:
+            raise_error(described)
+            retention = Retention.of({entry.name: entry.value for entry in described.entries})
+        if objection := retention.objection(self._topic, allow_expiry=self._allow_expiry):
+            if not self._caught_up_call:
+                raise ClientError(objection)
+            # A program that works must not end because somebody has changed a setting.
+            if retention != self._retention:
+                log.warning("the table %s keeps running, but would not open again: %s", self._topic, objection)
+        self._retention = retention
 
     async def _wait_for_next_call(self) -> None:
         # A call is never ended before it has caught up. Otherwise frequent refreshes would keep each other waiting.
         await self.wait_until(lambda: self._caught_up_call == self._calls)
-        due_ms = self.state.synced_ms + self._retention.delete_retention_ms / 2
+        due_ms = self.state.synced_ms + self._sync_limit_ms / 2
         with suppress(TimeoutError):
-            async with asyncio.timeout((due_ms - wall_ms()) / 1000):
+            async with asyncio.timeout(None if due_ms == math.inf else (due_ms - wall_ms()) / 1000):
                 await self.wait_until(lambda: self._is_refresh_wanted)
 
     async def _read(self) -> None:
@@ -197,7 +227,7 @@ class TableReader:
                     # Only now is it certain that the topic exists. Its settings may have changed during an outage.
                     await self._describe_retention()
                 has_responded, self._backoff_s = True, 0.0
-                if wall_ms() - self._filling.synced_ms > (limit_ms := self._retention.delete_retention_ms):
+                if wall_ms() - self._filling.synced_ms > (limit_ms := self._sync_limit_ms):
                     self._rebuild(f"it has not caught up within the topic's delete.retention.ms={limit_ms}")
                     return
                 self._apply(response, began_ms)
@@ -212,11 +242,14 @@ class TableReader:
 
     def _apply(self, response: pb.ReadResponse, began_ms: int) -> None:
         self._filling.apply(self._topic, response)
+        # A new call reports a transaction only when it has reached it.
+        if response.HasField("held_back") or response.caught_up or self._caught_up_call == self._calls:
+            self.holds.note(response.held_back.offsets, asyncio.get_running_loop().time())
         if response.caught_up:
             self._filling.synced_ms = began_ms
             self.state, self.problem, self._caught_up_call = self._filling, None, self._calls
         elif isinstance(self.problem, NoBrokerError):
-            self.problem = ClientError("it is still catching up, or waits for an open transaction")
+            self.problem = ClientError("it is still catching up")
         self._notify()
 
 

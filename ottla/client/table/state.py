@@ -1,15 +1,22 @@
-"""The values of a topic up to a cursor, and what the topic's settings mean for them. Pure."""
+"""The values of a topic up to a cursor, and what the topic's settings mean for them. Pure.
 
+Partitions have no order among each other, and compaction treats each by itself. So a record replaces or deletes only
+the value in its own partition, and of two values in different partitions, nobody can say which is the latest.
+"""
+
+import base64
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple, Self
 
-from ottla.client.errors import ClientError, UnreadableRecordsError
+from ottla.client.errors import MisplacedKeyError, UnreadableRecordsError
+from ottla.records.key_partition import partition_for_key
 from ottla.records.placeholders import HEADER as PLACEHOLDER_HEADER
 from ottla.v1 import messaging_pb2 as pb
 
 MIN_DELETE_RETENTION_MS = 1000
 """A table must catch up within `delete.retention.ms`. With less, it would do little else than rebuild."""
+TIMED_CURSOR_VERSION = 3
 
 
 @dataclass
@@ -30,6 +37,13 @@ class TableState:
     synced_ms: int
     """The wall-clock time before which no tombstone is missing. That clock also runs while the machine sleeps."""
     values: dict[bytes, bytes] = field(default_factory=dict)
+    """For a key in `split`, any of its values."""
+    partitions: dict[bytes, int] = field(default_factory=dict)
+    """Where each of `values` is from."""
+    split: dict[bytes, dict[int, bytes]] = field(default_factory=dict)
+    """The keys with values in several partitions. Other threads read the inner mappings, so they never change."""
+    original_partitions: int = 0
+    """0 until a node has reported it, which one of release 0.5.0 never does."""
     cursor: str = ""
     last_offsets: dict[int, int] = field(default_factory=dict)
     """The offset of the last record that was applied, by partition."""
@@ -47,34 +61,94 @@ class TableState:
                     raise UnreadableRecordsError(topic, received.partition, record.offset, record.offset + 1, reason)
                 continue
             key = record.key
-            if record.HasField("value"):
-                self.values[key] = record.value
-            else:
-                self.values.pop(key, None)
+            self._put(key, received.partition, record.value if record.HasField("value") else None)
             if key in self.updates:
                 self.updates[key].has_record = True
         self.cursor = response.cursor
+        self.original_partitions = response.original_partitions or self.original_partitions
+
+    def _put(self, key: bytes, partition: int, value: bytes | None) -> None:
+        if key in self.split or self.partitions.get(key, partition) != partition:
+            self._put_beside_others(key, partition, value)
+        elif value is None:
+            self.values.pop(key, None)
+            self.partitions.pop(key, None)
+        else:
+            self.values[key], self.partitions[key] = value, partition
+
+    def _put_beside_others(self, key: bytes, partition: int, value: bytes | None) -> None:
+        values = dict(self.split.get(key) or {self.partitions[key]: self.values[key]})
+        if value is None:
+            values.pop(partition, None)
+        else:
+            values[partition] = value
+        if len(values) > 1:
+            self.split[key] = values
+        else:
+            self.partitions[key], self.values[key] = values.popitem()
+            self.split.pop(key, None)
+
+    def partitions_of(self, key: bytes) -> list[int]:
+        """Return the partitions in which a key has a value."""
+        if values := self.split.get(key):
+            return sorted(values)
+        return [] if (partition := self.partitions.get(key)) is None else [partition]
+
+    @property
+    def node_checks_tombstones(self) -> bool:
+        """Whether the cursor carries the time that `synced_ms` keeps otherwise. Its first byte is its version."""
+        return base64.urlsafe_b64decode(self.cursor[:4]) >= bytes([TIMED_CURSOR_VERSION])
+
+
+def misplaced_key(topic: str, key: bytes, found: list[int], partition_count: int) -> MisplacedKeyError:
+    """Return the error for a key with a value in a partition that `update` does not write it to."""
+    home = partition_for_key(key, partition_count)
+    others = " and ".join(str(partition) for partition in found if partition != home)
+    if len(found) > 1:
+        problem = f"has values in the partitions {' and '.join(map(str, found))} of {topic}, so its latest is unknown"
+    else:
+        problem = f"has its value in partition {others} of {topic}, but an update would write it to partition {home}"
+    return MisplacedKeyError(
+        f"the key {key!r:.60} {problem}. A producer has used another partitioner, such as librdkafka's default instead "
+        "of partitioner=murmur2_random, or has written after partitions were added. Stop that producer. Then send the "
+        f"right value with `producer.send(topic, value, key=key, partition={home})`, and after it the value None to "
+        f"partition {others}",
+        key,
+        found,
+        home,
+    )
 
 
 class Retention(NamedTuple):
-    """How a topic removes records. The defaults are assumed if the client may not describe the topic's settings."""
+    """How a topic removes records. The default is assumed if the client may not describe the topic's settings."""
 
     delete_retention_ms: int = 86_400_000
     """How long compaction keeps a tombstone."""
-    deleting_settings: tuple[str, ...] = ()
-    """The settings by which retention deletes the latest records of keys, as "name=value"."""
+    deleted_by: str = ""
+    """The settings by which retention deletes the latest records of keys, if any."""
 
     @classmethod
-    def of(cls, topic: str, settings: Mapping[str, str]) -> Self:
-        """Read a topic's settings. Raises ClientError if no table can keep up with its compaction."""
-        limits = [f"{name}={settings[name]}" for name in ("retention.ms", "retention.bytes") if settings[name] != "-1"]
-        retention = cls(deleting_settings=tuple(limits) if "delete" in settings["cleanup.policy"] else ())
+    def of(cls, settings: Mapping[str, str]) -> Self:
+        """Read a topic's effective settings."""
+        names = ("retention.ms", "retention.bytes") if "delete" in settings["cleanup.policy"] else ()
+        retention = cls(
+            deleted_by=" or ".join(f"{name}={settings[name]}" for name in names if int(settings[name]) >= 0)
+        )
         if "compact" not in settings["cleanup.policy"]:
             return retention
-        delete_retention_ms = int(settings["delete.retention.ms"])
-        if delete_retention_ms < MIN_DELETE_RETENTION_MS:
-            raise ClientError(
-                f"{topic} has delete.retention.ms={delete_retention_ms}, so a table could miss that a key was deleted: "
-                f"run `ottla topics alter {topic} --config delete.retention.ms=86400000`"
+        return retention._replace(delete_retention_ms=int(settings["delete.retention.ms"]))
+
+    def objection(self, topic: str, *, allow_expiry: bool) -> str:
+        """Return why the topic is unfit for a table and how to correct it, or ""."""
+        if self.deleted_by and not allow_expiry:
+            return (
+                f"{topic} deletes records by {self.deleted_by}, so a table would lose keys that are not written again: "
+                f"run `ottla topics alter {topic} --config cleanup.policy=compact`, or pass allow_expiry=True to a "
+                "table whose keys may expire"
             )
-        return retention._replace(delete_retention_ms=delete_retention_ms)
+        if self.delete_retention_ms < MIN_DELETE_RETENTION_MS:
+            return (
+                f"{topic} has delete.retention.ms={self.delete_retention_ms}, so a table could miss that a key was "
+                f"deleted: run `ottla topics alter {topic} --config delete.retention.ms=86400000`"
+            )
+        return ""

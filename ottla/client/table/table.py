@@ -7,10 +7,13 @@ What follows depends on the answer:
 - *ABORTED:* no attempt is or will be stored, so the function is called again.
 - *The cursor is too old:* the table catches up. If no attempt is in doubt, the function is called again. If the table
   has seen that nobody has written the key, the request is repeated with the new cursor. Otherwise the outcome is
-  unknown.
+  unknown. So is it after ABORTED for the new cursor, which says nothing about the attempts with the old one.
 
 The function must never be called again while an attempt is in doubt, because both results could be stored. That the
 table lacks the attempt's record proves nothing: compaction may have removed it.
+
+A condition covers one partition. So a key has a home, by the topic's original number of partitions, and an update is
+refused while the key has a value anywhere else.
 """
 
 import asyncio
@@ -27,15 +30,24 @@ import grpc.aio
 from ottla.client.background import Background
 from ottla.client.channels import call_timeout_s
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import ClientError, ClosedError, DeliveryTimeoutError, NoBrokerError, UnknownOutcomeError
+from ottla.client.errors import (
+    ClientError,
+    ClosedError,
+    DeliveryTimeoutError,
+    MisplacedKeyError,
+    NoBrokerError,
+    UnknownOutcomeError,
+)
 from ottla.client.forks import process
 from ottla.client.randomness import new_random
-from ottla.client.records import no_bytes
+from ottla.client.records import TopicPartition, no_bytes
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.client.table.holds import describe_hold
 from ottla.client.table.reader import OUT_OF_RANGE, RETRY_S, TableReader, error_of_call
-from ottla.client.table.state import TableState, Update
+from ottla.client.table.state import TableState, Update, misplaced_key
 from ottla.common.concurrency import cancelled_by_us
 from ottla.errors import ErrorCode
+from ottla.records.key_partition import partition_for_key
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
@@ -54,22 +66,26 @@ class Table(Mapping[bytes, bytes]):
 
     Use it as `async with Table("seats", "host:port") as seats`, or call `start` and `stop`. Iteration uses a copy, so
     the table may change meanwhile. After a permanent error, such as a deleted topic, every use raises that error.
+    Reading a key with values in several partitions raises `MisplacedKeyError`, and so do `values` and `items` then.
 
     Args:
         topic: The name of a compacted topic with at most 200 partitions. Records without a key are skipped.
         bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
             `OTTLA_BOOTSTRAP`, the file in `OTTLA_CLIENT_CONFIG`, or a local cluster.
         timeout_s: How long `start`, `refresh` and `update` may take.
+        allow_expiry: Accept a topic whose retention deletes records by age or size, and with them their keys.
     """
 
-    def __init__(self, topic: str, bootstrap: BootstrapOrConfig = None, *, timeout_s: float = 60) -> None:
+    def __init__(
+        self, topic: str, bootstrap: BootstrapOrConfig = None, *, timeout_s: float = 60, allow_expiry: bool = False
+    ) -> None:
         if not timeout_s > 0:
             raise ClientError(f"timeout_s is {timeout_s!r}: use a positive number of seconds")
         self._topic = topic
         self._timeout_s = timeout_s
         self._rng = new_random()
         self._view = ClusterView(bootstrap)
-        self._reader = TableReader(self._view, topic, self._rng)
+        self._reader = TableReader(self._view, topic, self._rng, allow_expiry=allow_expiry)
         self._background = Background(f"table {topic}", self._reader.end)
         self._locks = WeakValueDictionary[bytes, asyncio.Lock]()
         self._slots = asyncio.Semaphore(MAX_CONCURRENT_UPDATES)
@@ -80,6 +96,7 @@ class Table(Mapping[bytes, bytes]):
 
         Raises:
             BrokerError: The topic does not exist, or the client may not read it.
+            ClientError: The topic's retention can delete the latest value of a key, and `allow_expiry` is false.
             NoBrokerError: The table has not caught up within `timeout_s`.
         """
         self._reader.check()
@@ -88,6 +105,7 @@ class Table(Mapping[bytes, bytes]):
         if not self._background.is_running:
             await self._background.start()
             self._background.spawn(self._reader.follow_topic())
+            self._background.spawn(self._reader.watch_retention())
         try:
             async with self._time_limit(NoBrokerError, "has not caught up"):
                 await self._wait_until_current()
@@ -113,29 +131,34 @@ class Table(Mapping[bytes, bytes]):
 
     @property
     def is_stale(self) -> bool:
-        """Whether the table has lost its connection, and has not caught up since. It keeps its old values meanwhile."""
-        return self._reader.problem is not None
+        """Whether the table has not caught up since it lost its connection, or an open transaction holds it back."""
+        return self._reader.problem is not None or self._reader.holds.longest is not None
 
     def __getitem__(self, key: bytes) -> bytes:
-        return self._values()[_checked_key(key)]
+        state = self._state()
+        self._check_readable(state, _checked_key(key))
+        return state.values[key]
+
+    def __contains__(self, key: object) -> bool:
+        return _checked_key(key) in self._state().values
 
     def __len__(self) -> int:
-        return len(self._values())
+        return len(self._state().values)
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self.keys())
 
     def keys(self) -> KeysView[bytes]:
         """Return the keys at this moment."""
-        return self._values().copy().keys()
+        return self._state().values.copy().keys()
 
     def values(self) -> ValuesView[bytes]:
         """Return the values at this moment."""
-        return self._values().copy().values()
+        return self._all_values().values()
 
     def items(self) -> ItemsView[bytes, bytes]:
         """Return the keys and values at this moment."""
-        return self._values().copy().items()
+        return self._all_values().items()
 
     async def refresh(self) -> None:
         """Wait until the table has everything that was committed before this call.
@@ -163,6 +186,7 @@ class Table(Mapping[bytes, bytes]):
             UnknownOutcomeError: The result may be stored, now or later. After any other error, nothing is stored.
             DeliveryTimeoutError: The update has not succeeded within `timeout_s`.
             BrokerError: The cluster has refused the record, for example because it is too large.
+            MisplacedKeyError: Another producer has put the key into another partition than `update` writes it to.
         """
         self._check_usable()
         if not callable(function) or inspect.iscoroutinefunction(function):
@@ -190,9 +214,29 @@ class Table(Mapping[bytes, bytes]):
         if not self._is_started:
             raise ClientError(f"the table {self._topic} is not started: call `start`, or use `async with`")
 
-    def _values(self) -> dict[bytes, bytes]:
+    def _state(self) -> TableState:
         self._check_usable()
-        return self._reader.state.values
+        return self._reader.state
+
+    def _all_values(self) -> dict[bytes, bytes]:
+        state = self._state()
+        for key in state.split.copy():
+            self._check_readable(state, key)
+        return state.values.copy()
+
+    def _check_readable(self, state: TableState, key: bytes) -> None:
+        if values := state.split.get(key):
+            raise misplaced_key(self._topic, key, sorted(values), self._partition_count(state))
+
+    def _partition_count(self, state: TableState) -> int:
+        """Return the number by which keys find their homes. A node of 0.5.0 refuses updates once it has changed."""
+        topic = self._view.topics.get(self._topic)
+        return state.original_partitions or (1 if topic is None else len(topic.leaders))
+
+    def _misplacement(self, key: bytes) -> MisplacedKeyError | None:
+        state = self._reader.state
+        found, count = state.partitions_of(key), self._partition_count(state)
+        return None if found in ([], [partition_for_key(key, count)]) else misplaced_key(self._topic, key, found, count)
 
     @asynccontextmanager
     async def _time_limit(
@@ -205,15 +249,23 @@ class Table(Mapping[bytes, bytes]):
             if not limit.expired():
                 raise
             reason = self._reader.problem or (update and update.last_error) or "the cluster is slow; raise timeout_s"
+            if (hold := self._reader.holds.longest) is not None:
+                reason = await describe_hold(self._view, TopicPartition(self._topic, hold[0]), hold[1])
             raise error(f"the table {self._topic} {what} within {self._timeout_s:g} s: {reason}") from None
 
     async def _wait_until_current(self) -> None:
-        await self._reader.wait_until(lambda: not self.is_stale)
+        # An open transaction holds back only its own partitions.
+        await self._reader.wait_until(lambda: self._reader.problem is None)
 
     async def _update(self, key: bytes, function: UpdateFunction, update: Update) -> bytes | None:
         while True:
             # While the cluster is unreachable, waiting here keeps the outcome certain.
             await self._wait_until_current()
+            if self._misplacement(key) is not None:
+                # Somebody may have just moved the key.
+                await self._reader.refresh()
+                if (misplacement := self._misplacement(key)) is not None:
+                    raise misplacement
             state = self._reader.state
             old_value = state.values.get(key)
             try:
@@ -237,7 +289,9 @@ class Table(Mapping[bytes, bytes]):
         """Return True once the table shows the record, or False if certainly no attempt is or will be stored."""
         request_id = str(uuid.UUID(int=self._rng.getrandbits(128), version=4))
         publish = pb.PublishRequest(topic=self._topic, records=[record], request_id=request_id)
-        request = pb.PublishConditionalRequest(publish=publish, cursor=state.cursor)
+        if state.original_partitions:
+            publish.partition = partition_for_key(record.key, state.original_partitions)
+        request, is_renewed = pb.PublishConditionalRequest(publish=publish, cursor=state.cursor), False
         while True:
             was_in_doubt, update.may_be_stored = update.may_be_stored, True
             try:
@@ -248,7 +302,7 @@ class Table(Mapping[bytes, bytes]):
                 if error.retriable:
                     await asyncio.sleep(RETRY_S * self._rng.uniform(0.5, 1.5))
                     continue
-                if error.code is ErrorCode.KEY_CONFLICT:
+                if error.code is ErrorCode.KEY_CONFLICT and not is_renewed:
                     update.may_be_stored = False
                     await self._wait_for_record(lambda: update.has_record)
                     return False
@@ -260,7 +314,7 @@ class Table(Mapping[bytes, bytes]):
                     return False
                 if update.has_record or self._reader.state is not state:
                     raise
-                request.cursor = state.cursor
+                request.cursor, is_renewed = state.cursor, True
         await self._wait_for_record(lambda: state.last_offsets.get(published.partition, -1) >= published.offset)
         if self._reader.state is not state:
             await self._reader.refresh()
@@ -297,7 +351,7 @@ class Table(Mapping[bytes, bytes]):
         await self._reader.refresh()
 
 
-def _checked_key(key: bytes) -> bytes:
+def _checked_key(key: object) -> bytes:
     if not isinstance(key, bytes):
         raise TypeError(f"the key {key!r:.60} is {type(key).__name__}, but a table's keys are bytes, such as b'12A'")
     return key

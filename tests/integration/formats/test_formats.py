@@ -197,14 +197,14 @@ async def test_an_indexed_active_segment_is_readable_and_its_topic_counts_as_gro
         assert await _values(consumer, "clicks", clicks[-1]) == clicks
         consumer.seek(("clicks", 0), 100)
         assert (await consumer.poll(LIMIT_S))[0].value == b"100"
-    async with ottla.Table("clicks", recorded.bootstrap) as table:
-        with pytest.raises(ottla.BrokerError, match="has gained partitions"):
-            await table.update(b"key", lambda _: b"value")
+    async with ottla.Admin(recorded.bootstrap) as admin:
+        (topic,) = await admin.topics(["clicks"])
+    assert topic.original_partitions == 1 < len(topic.partitions)
 
 
 @since("0.5.0")
 def test_a_cursor_continues_only_with_its_keys(recorded: LocalCluster) -> None:
-    with ottla.sync.Table("seats", recorded.bootstrap) as seats:
+    with ottla.sync.Table("seats", recorded.bootstrap, allow_expiry=True) as seats:
         cursor = seats[contents.SEAT].decode()
     with grpc.insecure_channel(recorded.nodes[0].grpc) as channel:
 

@@ -20,13 +20,14 @@ from ottla.v1 import common_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.cluster.security.authorization.secured import allow, deny
 from tests.simulation.brokers import TOPIC
-from tests.simulation.messages.known_roles import LEADER, Cluster, running
+from tests.simulation.messages.known_roles import ANY_NODE, LEADER, Cluster, running
 from tests.simulation.messages.test_conditional import COMPACTED, compact, replica
 from tests.simulation.messages.test_conditional_refusals import grow
 
 pytestmark = pytest.mark.virtual_time
 
 KEY = next(key for key in (b"12A", b"12B", b"12C", b"12D") if partition_for_key(key, 2) == 0)
+EXPIRING = {"cleanup.policy": "delete", "retention.ms": "3600000"}
 LOST = ottla.NoBrokerError("the answer was lost")
 TOO_OLD = ottla.BrokerError(common_pb2.Error(code=common_pb2.ERROR_CODE_CURSOR_TOO_OLD, message="too old"))
 
@@ -57,8 +58,13 @@ def table_of(cluster: Cluster, **options: Any) -> ottla.Table:
 
 
 @asynccontextmanager
-async def opened(settings: dict[str, str] | None = None, **options: Any) -> AsyncIterator[tuple[Cluster, ottla.Table]]:
-    async with running(configs=COMPACTED | (settings or {})) as cluster, table_of(cluster, **options) as table:
+async def opened(
+    settings: dict[str, str] | None = None, level: int = 8, **options: Any
+) -> AsyncIterator[tuple[Cluster, ottla.Table]]:
+    async with (
+        running(configs=COMPACTED | (settings or {}), initial_metadata_level=level) as cluster,
+        table_of(cluster, **options) as table,
+    ):
         yield cluster, table
 
 
@@ -192,7 +198,7 @@ async def test_an_attempt_that_compaction_has_removed_has_an_unknown_outcome(mon
 
 
 async def test_an_attempt_in_doubt_has_an_unknown_outcome_after_a_rebuild() -> None:
-    async with opened({"delete.retention.ms": "5000"}) as (_, table):
+    async with opened({"delete.retention.ms": "5000"}, level=7) as (_, table):
 
         async def fall_behind(_: Send) -> None:
             with disconnected():
@@ -203,14 +209,11 @@ async def test_an_attempt_in_doubt_has_an_unknown_outcome_after_a_rebuild() -> N
 
 
 async def test_a_refusal_is_an_unknown_outcome_only_after_an_attempt_in_doubt() -> None:
-    async with opened({"max.message.bytes": "1000"}) as (cluster, table):
+    async with opened({"max.message.bytes": "1000"}) as (_, table):
         with pytest.raises(ottla.BrokerError, match="MESSAGE_TOO_LARGE"):
             await table.update(KEY, lambda _: bytes(2000))
-        await grow(cluster, 3)
-        with pytest.raises(ottla.BrokerError, match="gained partitions"):
-            await table.update(KEY, Increment())
-        with attempts(fail(LOST)), pytest.raises(ottla.UnknownOutcomeError, match="gained partitions"):
-            await table.update(KEY, Increment())
+        with attempts(fail(LOST)), pytest.raises(ottla.UnknownOutcomeError, match="MESSAGE_TOO_LARGE"):
+            await table.update(KEY, lambda _: bytes(2000))
 
 
 async def test_a_table_that_is_stopped_during_an_attempt_reports_an_unknown_outcome() -> None:
@@ -244,8 +247,9 @@ async def test_a_table_leaves_a_node_that_hangs(node: int) -> None:
         cluster.resume(node)
 
 
-async def test_a_table_that_may_have_missed_a_tombstone_is_rebuilt_unseen() -> None:
-    async with opened({"delete.retention.ms": "5000"}) as (cluster, table):
+@pytest.mark.parametrize("level", [7, 8])
+async def test_a_table_that_may_have_missed_a_tombstone_is_rebuilt_unseen(level: int) -> None:
+    async with opened({"delete.retention.ms": "5000"}, level) as (cluster, table):
         await table.update(KEY, Increment())
         await write(cluster, "kept", b"other")
         await table.refresh()
@@ -265,8 +269,20 @@ async def test_a_table_that_may_have_missed_a_tombstone_is_rebuilt_unseen() -> N
         assert set(seen) == {b"kept"}
 
 
-async def test_a_healthy_table_is_never_rebuilt_or_stale(caplog: pytest.LogCaptureFixture) -> None:
+async def test_at_level_8_a_table_keeps_no_clock_and_is_rebuilt_only_if_something_was_removed() -> None:
     async with opened({"delete.retention.ms": "1000"}) as (_, table):
+        state, calls = table._reader.state, table._reader._calls
+        await asyncio.sleep(5)
+        assert table._reader._calls == calls
+        with disconnected():
+            await asyncio.sleep(5)
+        await table.refresh()
+        assert table._reader.state is state
+
+
+@pytest.mark.parametrize("level", [7, 8])
+async def test_a_healthy_table_is_never_rebuilt_or_stale(level: int, caplog: pytest.LogCaptureFixture) -> None:
+    async with opened({"delete.retention.ms": "1000"}, level) as (_, table):
         state = table._reader.state
         for _ in range(10):
             await table.update(KEY, Increment())
@@ -278,10 +294,8 @@ async def test_a_healthy_table_is_never_rebuilt_or_stale(caplog: pytest.LogCaptu
         assert "the table" not in caplog.text
 
 
-async def test_a_table_whose_unread_records_were_deleted_is_rebuilt_and_has_warned_once(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    async with opened({"cleanup.policy": "delete"}) as (cluster, table):
+async def test_a_table_whose_unread_records_were_deleted_is_rebuilt() -> None:
+    async with opened(EXPIRING, allow_expiry=True) as (cluster, table):
         await table.update(KEY, Increment())
         with disconnected():
             await write(cluster, "deleted", b"other")
@@ -289,7 +303,110 @@ async def test_a_table_whose_unread_records_were_deleted_is_rebuilt_and_has_warn
             await write(cluster, "kept", b"last")
         await table.refresh()
         assert table == {b"last": b"kept"}
-        assert caplog.text.count("deleted by retention.ms=") == 1
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact,delete"])
+@pytest.mark.parametrize("limit", ["retention.ms", "retention.bytes"])
+async def test_a_topic_that_can_delete_a_latest_value_is_refused(policy: str, limit: str) -> None:
+    async with running(configs={"cleanup.policy": policy, "retention.ms": "-1", limit: "5000000"}) as cluster:
+        with pytest.raises(
+            ottla.ClientError, match=f"by {limit}=5000000, .*alter {TOPIC} --config cleanup.policy=compact`"
+        ):
+            await table_of(cluster).start()
+        async with table_of(cluster, allow_expiry=True) as table:
+            assert await table.update(KEY, Increment()) == b"1"
+
+
+async def test_an_open_table_warns_once_about_a_new_retention_and_keeps_running(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with opened() as (cluster, table):
+        await cluster.admin.alter_topic_configs(TOPIC, set_=EXPIRING)
+        await until(lambda: "deletes records by retention.ms=" in caplog.text, 15, "the warning")
+        with disconnected():
+            await asyncio.sleep(30)
+        assert await table.update(KEY, Increment()) == b"1"
+        assert caplog.text.count("deletes records by") == 1
+
+
+async def test_a_conflict_after_a_new_cursor_is_an_unknown_outcome() -> None:
+    async def conflict(send: Send) -> pb.PublishedRecord:
+        await write(cluster, "5")
+        return await send()
+
+    async with opened() as (cluster, table):
+        increment = Increment()
+        with attempts(fail(LOST), fail(TOO_OLD), conflict), pytest.raises(ottla.UnknownOutcomeError, match="CONFLICT"):
+            await table.update(KEY, increment)
+        assert increment.calls == [None]
+
+
+async def test_a_key_in_another_partition_is_never_updated_and_unreadable_only_if_it_has_two_values() -> None:
+    async with opened() as (cluster, table):
+        await cluster.publish("free", key=KEY, partition=1)
+        await table.refresh()
+        assert table[KEY] == b"free"
+        with pytest.raises(ottla.MisplacedKeyError, match=r"partition 1 of .*murmur2_random.*partition=0\)") as refusal:
+            await table.update(KEY, lambda _: b"anna")
+        assert (refusal.value.key, refusal.value.partitions, refusal.value.home_partition) == (KEY, [1], 0)
+        await write(cluster, "moved")
+        await table.refresh()
+        for read in (lambda: table[KEY], lambda: table.get(KEY), table.values, table.items):
+            with pytest.raises(ottla.MisplacedKeyError, match="partitions 0 and 1"):
+                read()
+        with pytest.raises(ottla.MisplacedKeyError, match="partitions 0 and 1"):
+            await table.update(KEY, lambda _: b"anna")
+        assert (await table.update(b"other", Increment()), table[b"other"]) == (b"1", b"1")
+        assert (KEY in table, set(table)) == (True, {KEY, b"other"})
+        await cluster.publish(None, key=KEY, partition=1)
+        assert await table.update(KEY, lambda old: (old or b"") + b"!") == b"moved!"
+        assert table == {KEY: b"moved!", b"other": b"1"}
+
+
+async def test_updates_keep_the_original_partitions_of_a_grown_topic() -> None:
+    keys = [b"%d" % number for number in range(12)]
+    async with opened() as (cluster, table):
+        await asyncio.gather(*(table.update(key, Increment()) for key in keys[:6]))
+        await grow(cluster, 3)
+        async with table_of(cluster) as later:
+            for client in (table, later):
+                await asyncio.gather(*(client.update(key, Increment()) for key in keys))
+            assert [later[key] for key in keys] == [b"3"] * 6 + [b"2"] * 6
+            assert set(later._reader.state.last_offsets) == {0, 1}
+        (described,) = await cluster.admin.topics([TOPIC])
+        assert (len(described.partitions), described.original_partitions) == (3, 2)
+
+
+@ANY_NODE
+async def test_an_open_transaction_makes_a_table_stale_and_is_named(node: int) -> None:
+    elsewhere = next(key for key in (b"a", b"b", b"c", b"d") if partition_for_key(key, 2) == 1)
+    async with (
+        running(configs=COMPACTED) as cluster,
+        ottla.Producer(addresses(cluster), transactional_id="import") as producer,
+    ):
+        table = table_of(cluster, timeout_s=5)
+        with patch.object(table._view, "choose_address", return_value=cluster.address(node)):
+            async with table:
+                for _ in range(100):
+                    async with producer.transaction() as tx:
+                        await (await tx.send(TOPIC, b"short", key=b"k", partition=0))
+                        await asyncio.sleep(0.1)
+                        assert not table.is_stale
+                async with producer.transaction() as tx:
+                    await tx.send(TOPIC, b"long", key=b"k", partition=0)
+                    await until(lambda: table.is_stale, 8, "the hold")
+                    assert await table.update(elsewhere, Increment()) == b"1"
+                    for use in (
+                        table.update(KEY, Increment()),
+                        table.refresh(),
+                        table_of(cluster, timeout_s=5).start(),
+                    ):
+                        with pytest.raises(ottla.ClientError, match=f"transaction 'import' .* offset 200 of {TOPIC}-0"):
+                            await use
+                    assert table.is_stale
+                await until(lambda: not table.is_stale, 1, "the end of the hold")
+                await table.refresh()
+                assert (table[b"k"], table[KEY]) == (b"long", b"1")
 
 
 async def test_every_use_raises_a_permanent_error() -> None:
@@ -306,12 +423,14 @@ async def test_every_use_raises_a_permanent_error() -> None:
 
 
 async def test_a_table_needs_only_the_right_to_read(caplog: pytest.LogCaptureFixture) -> None:
-    async with running(authorizer_class_name="standard") as cluster:
+    async with running(configs=EXPIRING, authorizer_class_name="standard") as cluster:
         acls = cluster.broker(LEADER).acls
         await acls.create_acls(THIS_BROKER, [allow(Operation.READ, ResourceKind.TOPIC, TOPIC, "User:*")], 5)
         for broker in cluster.brokers():
             await broker.admin.catch_up()
-        async with table_of(cluster) as table:
+        with pytest.raises(ottla.ClientError, match="deletes records by retention"):
+            await table_of(cluster).start()
+        async with table_of(cluster, allow_expiry=True) as table:
             with pytest.raises(ottla.BrokerError, match="TOPIC_AUTHORIZATION_FAILED"):
                 await table.update(KEY, Increment())
             await table.refresh()
