@@ -357,6 +357,10 @@ class MetadataFollower:
         """Return a topic's `min.insync.replicas` in the newest image."""
         return self._settings.of(topic, self._image).min_insync_replicas
 
+    def is_compacted(self, topic: str) -> bool:
+        """Return whether a topic's `cleanup.policy` includes compaction in the newest image."""
+        return self._log_config(topic).compacts
+
     def _log_leaderships(self, begun: Sequence[tuple[LocalReplica, str]], took_ms: int) -> None:
         """Log new leaderships with their causes."""
         for replica, cause in begun:

@@ -1,6 +1,7 @@
 """`ottla topics`: creates, shows, changes and deletes topics."""
 
-from typing import Annotated, Any
+import sys
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -11,6 +12,9 @@ from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, partition_storage, table, topic_sizes
 from ottla.common.disk_space import retention_command
 from ottla.common.wording import counted, human_size
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
 
 KEYS_MOVE = (
     "Adding partitions maps many keys to a different partition. Existing records are not moved, so consumers may get "
@@ -225,10 +229,11 @@ def alter(
         list[str] | None,
         typer.Option("--delete-config", metavar="KEY", help="Reset a setting to the cluster's value. Can be repeated."),
     ] = None,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation in a terminal.")] = False,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Add partitions to a topic, and change its settings.
+    """Add partitions to a topic, and change its settings. In a terminal, it asks before a compacted topic grows.
 
     Example: ottla topics alter orders --partitions 12 --config retention.ms=3600000 --delete-config segment.bytes
     """
@@ -237,6 +242,8 @@ def alter(
     configs = common.parse_assignments("--config", config or [])
     if partitions is None and not configs and not delete_config:
         raise typer.BadParameter("nothing to do: use --partitions, --config or --delete-config")
+    if partitions is not None and not yes and sys.stdin.isatty():
+        _confirm_growth(bootstrap, topic, partitions, configs.get("cleanup.policy", ""))
 
     async def work() -> None:
         async with Admin(bootstrap) as admin:
@@ -251,6 +258,31 @@ def alter(
         {"topic": topic, "partitions": partitions, "set": configs, "unset": delete_config or []},
         f"altered {topic}" if partitions is None else f"altered {topic}. {KEYS_MOVE}",
     )
+
+
+def _confirm_growth(bootstrap: str, topic: str, partitions: int, new_policy: str) -> None:
+    """End the command unless the user agrees, if the topic is or becomes compacted."""
+    from ottla.client.errors import DENIALS, BrokerError
+
+    async def policy_of(admin: "Admin") -> str:
+        try:
+            settings = {entry.name: entry.value for entry in await admin.topic_configs(topic)}
+        except BrokerError as error:
+            if error.code not in DENIALS:
+                raise
+            # Adding partitions needs no right to see the inherited settings.
+            settings = dict((await admin.topics([topic]))[0].configs)
+        return settings.get("cleanup.policy", "")
+
+    if "compact" not in new_policy + common.ask_admin(bootstrap, policy_of):
+        return
+    echo(
+        f"{topic} is compacted. Producers will send many keys to another partition, while their old values stay where "
+        "they are for good, and readers cannot tell which is the latest. Partitions cannot be removed.",
+        err=True,
+    )
+    if not typer.confirm(f"Give {topic} {counted(partitions, 'partition')}?", err=True):
+        common.fail(f"{topic} was not changed")
 
 
 @app.command()

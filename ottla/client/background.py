@@ -12,6 +12,9 @@ class Background:
 
     When a task fails, all are cancelled, `failed` is called with the cause, and `check` raises it in the next call of
     the client.
+
+    The end of `asyncio.run` cancels all tasks of its loop, and waits for them. `on_cancelled` then runs with a new
+    group, in which it can spawn what it needs to finish.
     """
 
     def __init__(self, name: str, failed: Callable[[BaseException], None]) -> None:
@@ -21,6 +24,7 @@ class Background:
         self._group: asyncio.TaskGroup | None = None
         self._task: asyncio.Task[None] | None = None
         self._stopping = asyncio.Event()
+        self.on_cancelled: Callable[[], Coroutine[Any, Any, None]] | None = None
 
     @property
     def is_running(self) -> bool:
@@ -39,7 +43,7 @@ class Background:
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Run a coroutine until `stop`."""
         assert self._group is not None, "spawn before start"
-        if self._stopping.is_set() or self._error is not None:
+        if self._stopping.is_set() or self._error is not None or (self._task is not None and self._task.cancelling()):
             work.close()
             return
         self._group.create_task(work)
@@ -57,11 +61,38 @@ class Background:
             await wait_for_futures([self._task])
 
     async def _supervise(self, started: asyncio.Event) -> None:
+        async def wait_for_stop() -> None:
+            started.set()
+            await self._stopping.wait()
+
+        try:
+            await self._run_group(wait_for_stop)
+        except asyncio.CancelledError:
+            if self.on_cancelled is not None and not self._stopping.is_set():
+                await self._finish(self.on_cancelled)
+            raise
+
+    async def _finish(self, last_work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+
+        async def work_and_stop() -> None:
+            await last_work()
+            # Leaving the group by an exception cancels its tasks.
+            raise asyncio.CancelledError
+
+        while task.uncancel():
+            pass
+        try:
+            await self._run_group(work_and_stop)
+        finally:
+            self._stopping.set()
+
+    async def _run_group(self, body: Callable[[], Coroutine[Any, Any, None]]) -> None:
         try:
             async with asyncio.TaskGroup() as group:
                 self._group = group
-                started.set()
-                await self._stopping.wait()
+                await body()
         except* Exception as errors:  # noqa: BLE001 - kept, reported and raised by check()
             self._error = errors.exceptions[0]
             self._failed(self._error)

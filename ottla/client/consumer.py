@@ -3,6 +3,7 @@
 import asyncio
 import random
 import re
+import sys
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from types import TracebackType
@@ -13,6 +14,7 @@ from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import ClientError, ClosedError, NoBrokerError
+from ottla.client.fetching.last_poll import LastPoll
 from ottla.client.fetching.partition_reader import REFRESH_PAUSE_S, PartitionReader, PartitionRecords, Reset, Start
 from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import GroupOffsets
@@ -57,8 +59,8 @@ class Consumer:
         isolation_level: "read_uncommitted" also returns the records of open and aborted transactions.
         max_buffer_bytes: The maximum size of the buffered records of each broker.
         max_block_s: How long `start` waits for the cluster.
-        resolve_claim_checks: False returns the claim checks of large values, instead of downloading the values. So does
-            a consumer without `claim.check.url`, with a warning.
+        resolve_claim_checks: False returns the claim checks of large values, instead of downloading the values.
+            Otherwise a consumer without `claim.check.url` raises UnreadableRecordsError at such a record.
         rng: The source of random choices, for reproducible tests.
 
     Raises:
@@ -106,6 +108,9 @@ class Consumer:
         self._group: GroupSession | None = None
         self._leaving = self._closed = False
         self._cancelled_in_poll = False
+        self.last_poll = LastPoll()
+        """Internal: what the program has done with its latest records."""
+        self._outer_error = sys.exception()
         if group_id is None:
             return
         settings = MemberSettings(
@@ -212,17 +217,22 @@ class Consumer:
     async def stop(self, *, commit: bool = True) -> None:
         """Leave the group and close the consumer. Buffered records that `poll` has not returned are discarded.
 
+        The last poll is not committed while an exception propagates or is handled. If a loop over its records was left
+        early, only those before the loop's last record are committed.
+
         Args:
-            commit: Whether to commit the positions after the returned records, unless auto commit is disabled.
+            commit: Whether to commit the positions after the processed records, unless auto commit is disabled.
         """
         if self._leaving:
             return
+        self.last_poll.note_leaving(sys.exception(), self._outer_error)
         self._leaving = True
         self._reader.arrived.set()
         try:
             if self._group is not None:
                 # The listener may take longer than max_poll_interval_ms.
                 self._polling(True, asyncio.get_running_loop().time())
+                self._rewind_unprocessed(self._group)
                 await self._group.close(commit=commit)
         finally:
             self._closed = True
@@ -230,6 +240,15 @@ class Consumer:
                 self._blocked_heartbeats.stop()
             await self._background.stop()
             await self._view.close()
+
+    def _rewind_unprocessed(self, group: GroupSession) -> None:
+        """Keep the last automatic commit before the records that the program has not processed."""
+        if group.auto_commits:
+            for partition, offset in self.last_poll.unprocessed_offsets().items():
+                # What the program has committed itself stays committed.
+                if uncommitted := self._reader.uncommitted.offsets.get(partition):
+                    self._reader.seek(partition, max(offset, uncommitted.start))
+        self.last_poll.note(())
 
     async def __aenter__(self) -> Self:
         return await self.start()
@@ -289,6 +308,9 @@ class Consumer:
         group, loop = self._require_group(), asyncio.get_running_loop()
         self._polling(True, loop.time())
         try:
+            if group.subscribed:
+                self.last_poll.note_leaving(sys.exception(), self._outer_error)
+                self._rewind_unprocessed(group)
             await group.unsubscribe()
         finally:
             self._polling(False, loop.time())
@@ -325,6 +347,7 @@ class Consumer:
         if offset == "committed":
             self._require_group()
         self._reader.seek(TopicPartition(*partition), offset)
+        self.last_poll.note_seek(TopicPartition(*partition))
 
     def pause(self, partition: tuple[str, int]) -> None:
         """Return no records of a partition until `resume`.
@@ -433,7 +456,8 @@ class Consumer:
     async def poll(self, timeout_s: float = 1.0, max_records: int = 500) -> list[ConsumerRecord]:
         """Return records as soon as there are any.
 
-        Group rebalances happen within this call. Each call marks the records of the previous one as processed.
+        Group rebalances happen within this call. Each call marks the records of the previous one as processed. The
+        list notes how far it was iterated, so that `stop` does not commit the records that a `break` has left out.
 
         Args:
             timeout_s: After this time, the result is an empty list.
@@ -463,6 +487,7 @@ class Consumer:
         deadline_s = loop.time() + timeout_s
         self._polling(True, loop.time())
         self._cancelled_in_poll = False
+        self.last_poll.note(())
         try:
             while True:
                 self._check_reading()
@@ -473,7 +498,7 @@ class Consumer:
                 self._reader.raise_error()
                 records = take()
                 if records:
-                    return records
+                    return self.last_poll.hand_out(records)
                 self._reader.raise_error()
                 if loop.time() >= deadline_s:
                     return []
@@ -504,6 +529,7 @@ class Consumer:
                     if self._group.due(now_s):
                         break
                 records = self._reader.take_records(1)
+                self.last_poll.note(records)
 
     # Internals.
 

@@ -7,6 +7,7 @@ from functools import partial
 from types import TracebackType
 from typing import Literal, Self
 
+from ottla.client.at_exit import EXIT_S, LastRecords, open_producers
 from ottla.client.batches import Delivery, RecordMetadata
 from ottla.client.channels import BrokerChannels, process_channels
 from ottla.client.cluster_view import ClusterView
@@ -14,6 +15,7 @@ from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import ClientError, ClosedError
 from ottla.client.randomness import new_random
 from ottla.client.record_accumulator import OUTDATED, RecordAccumulator
+from ottla.client.records import copied_parts
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.sender import SenderSettings
 from ottla.client.tracing.context import RECEIVED, tracing
@@ -34,7 +36,8 @@ _CODECS = {codec.name.lower(): codec for codec in Compression}
 class Producer(RecordAccumulator):
     """Sends records, by default with acknowledgement by all in-sync replicas.
 
-    Use it as `async with Producer("host:port") as producer`, or call `start` and `stop`.
+    Use it as `async with Producer("host:port") as producer`, or call `start` and `stop`. If the program or its
+    `asyncio.run` ends without `stop`, the pending records get ten seconds, and standard error counts those that fail.
 
     Args:
         bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
@@ -104,6 +107,8 @@ class Producer(RecordAccumulator):
             self._transactions = TransactionManager(client, self._sender)
             # The commit reports failed records.
             self.unreported.end()
+        self.last_records = LastRecords(self._sender, self._delayed, self.unreported, self._settled)
+        """Internal: what is pending if the program ends without `stop`."""
         self.is_traced = True
         """Whether `send` adds the current trace context."""
         self.stores_large_values = bool(self._values.url)
@@ -138,6 +143,9 @@ class Producer(RecordAccumulator):
         except BaseException:
             await self.stop()
             raise
+        self._background.on_cancelled = self._end_with_loop
+        if self._view.uses_network:
+            open_producers.add(self.last_records)
         return self
 
     async def stop(self) -> None:
@@ -152,12 +160,26 @@ class Producer(RecordAccumulator):
             if not self._closed:
                 await self.flush()
         finally:
-            self._closed = True
-            process_channels.stopped(self)
+            self._mark_closed()
             await self._background.stop()
             # Otherwise tasks that await them would wait forever.
             self._abandon(ClosedError("this producer was stopped before the record was acknowledged"))
             await self._view.close()
+
+    def _mark_closed(self) -> None:
+        self._closed = True
+        process_channels.stopped(self)
+        open_producers.discard(self.last_records)
+
+    async def _end_with_loop(self) -> None:
+        """Deliver the pending records although the end of the event loop has cancelled the tasks that send them."""
+        try:
+            if not self.idle:
+                self._sender.resume()
+                self._delayed.resume()
+            await self.last_records.send(EXIT_S)
+        finally:
+            self._mark_closed()
 
     async def __aenter__(self) -> Self:
         return await self.start()
@@ -199,7 +221,7 @@ class Producer(RecordAccumulator):
         deliver_at: datetime | None = None,
         delay: Duration | None = None,
     ) -> Delivery:
-        """Queue a record and return its future.
+        """Queue a record and return its future. Buffers such as a `bytearray` are copied, so they can be reused.
 
         This waits only for the topic's metadata, for buffer space, and for the upload of a value that is too large for
         the topic, if `claim.check.url` is set. After an error the record is not queued; others are not affected.
@@ -229,6 +251,7 @@ class Producer(RecordAccumulator):
         if self._transactions is not None:
             raise outside_transaction(topic)
         due = DeliveryTime.of(deliver_at, delay)
+        key, value, headers = copied_parts(key, value, headers)
         size = self.checked_size(key, value, headers)
         # This is `is_active` without a call.
         if self.is_traced and (tracing.spans is not None or RECEIVED.get()):
@@ -256,6 +279,7 @@ class Producer(RecordAccumulator):
         headers: Sequence[Header],
         timestamp_ms: int | None,
     ) -> Callable[[], Delivery]:
+        key, value, headers = copied_parts(key, value, headers)
         size = self.checked_size(key, value, headers)
         if self.is_traced and tracing.is_active:
             headers = tracing.headers(topic, headers)

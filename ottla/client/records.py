@@ -1,13 +1,15 @@
 """The types that consumers return and accept, and the checks of a new record's parts."""
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ottla.records.record import Header
 from ottla.retries.core.dead_letter_records import RecordOrigin
 from ottla.retries.core.message_id import message_id
 
-BYTES = (bytes, bytearray, memoryview)
+BUFFERS = (bytearray, memoryview)
+"""Bytes that the program can change after it has sent them."""
+BYTES = (bytes, *BUFFERS)
 HEADER_OVERHEAD = 10
 """The maximum overhead of a header in bytes."""
 
@@ -76,3 +78,16 @@ def checked_headers_size(headers: Sequence[Header]) -> int:
             raise no_bytes(f"value of the header {header[0]}:", header[1])
         size += len(header[0]) + len(header[1] or b"") + HEADER_OVERHEAD
     return size
+
+
+def copied_parts(
+    key: bytes | None, value: bytes | None, headers: Sequence[Header]
+) -> tuple[bytes | None, bytes | None, Sequence[Header]]:
+    """Return the parts of a record as they are now, because a batch is encoded later. Raises TypeError for headers."""
+    if headers:
+        checked_headers_size(headers)
+    return _copied(key), _copied(value), [(name, _copied(data)) for name, data in headers] if headers else ()
+
+
+def _copied(data: Any) -> Any:
+    return bytes(data) if isinstance(data, BUFFERS) else data

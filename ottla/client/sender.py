@@ -152,6 +152,11 @@ class Sender:
         """Return whether every record was acknowledged or has failed."""
         return not self._busy
 
+    @property
+    def batches(self) -> list[Batch]:
+        """The batches that are in flight or wait."""
+        return [batch for queue in tuple(self._busy) for batch in (*queue.in_flight, *queue.waiting)]
+
     def abandon(self, error: Exception) -> None:
         """Fail all records that are not acknowledged yet."""
         for queue in tuple(self._busy):
@@ -181,6 +186,18 @@ class Sender:
                 if not is_refusal(error):
                     raise
                 raise BrokerError.of_call(error) from error
+        self._spawn_tasks()
+
+    def resume(self) -> None:
+        """Continue after all tasks were cancelled. The unanswered requests are repeated, as after a broken stream."""
+        for queue in self._busy:
+            if queue.on_hold:
+                self._background.spawn(self._start_over(queue))
+        for link in tuple(self._links.values()):
+            self._broken(link, link.outstanding, NoBrokerError(f"the stream to node {link.node_id} was cancelled"))
+        self._spawn_tasks()
+
+    def _spawn_tasks(self) -> None:
         self._background.spawn(self._send())
         self._background.spawn(self._refresh())
         self._background.spawn(self._tick())

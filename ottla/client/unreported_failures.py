@@ -34,6 +34,12 @@ class UnreportedFailures:
             self._count, self._first, self._next_line = 0, None, 1
             raise error from cause
 
+    def take_over(self) -> tuple[int, Exception | None]:
+        """Stop reporting, and return the number of failures that were not raised, with the first error."""
+        failures = (0, None) if self._has_ended else (self._count, self._first)
+        self.end()
+        return failures
+
     def end(self) -> None:
         """Stop reporting, because the program knows about the failure."""
         self._has_ended = True

@@ -84,6 +84,7 @@ class TopicDetail(Struct, frozen=True):
 
     summary: TopicSummary
     min_insync_replicas: int
+    is_compacted: bool
     partitions: list[PartitionDetail]
     groups: list[TopicReader]
     brokers: list[int]

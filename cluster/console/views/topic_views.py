@@ -71,6 +71,7 @@ class TopicViews:
         return TopicDetail(
             summary=await topic_summary(state, topic, readers),
             min_insync_replicas=self._sources.node.follower.min_insync_replicas(topic.name),
+            is_compacted=self._sources.node.follower.is_compacted(topic.name),
             partitions=[
                 _partition(state, topic.name, *item) async for item in in_slices(sorted(topic.partitions.items()), 20)
             ],

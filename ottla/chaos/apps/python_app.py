@@ -91,7 +91,9 @@ class PythonApp:
         if self._working.done():
             return
         now, dead_letters = self._recorder.now, set[int]()
-        async with Consumer(self._target.grpc, group_id="ottla-chaos-dead-letters") as consumer:
+        async with Consumer(
+            self._target.grpc, group_id="ottla-chaos-dead-letters", resolve_claim_checks=False
+        ) as consumer:
             await consumer.subscribe(self._dead_letters)
             left, deadline = len(self._sent), now() + self._timeout_s
             while left and now() < deadline:

@@ -73,8 +73,8 @@ class SdkAppReader:
 @asynccontextmanager
 async def sdk_clients(bootstrap: str) -> AsyncIterator[tuple[SdkAppProducer, SdkAppReader]]:
     """Connect a producer and a reader."""
-    uncommitted = Consumer(bootstrap, isolation_level="read_uncommitted")
-    async with Consumer(bootstrap) as consumer, uncommitted, Admin(bootstrap) as admin:
+    uncommitted = Consumer(bootstrap, isolation_level="read_uncommitted", resolve_claim_checks=False)
+    async with Consumer(bootstrap, resolve_claim_checks=False) as consumer, uncommitted, Admin(bootstrap) as admin:
         producer = await Producer(bootstrap).start()
         try:
             yield SdkAppProducer(producer), SdkAppReader(consumer, uncommitted, admin)

@@ -1,6 +1,7 @@
 """The blocking version of `ottla.Consumer`."""
 
 import random
+import sys
 from collections.abc import Iterable, Iterator
 from types import TracebackType
 from typing import Self
@@ -63,6 +64,7 @@ class Consumer:
             ).start()
 
         self._client = background.run_blocking(start())
+        self._outer_error = sys.exception()
 
     def __enter__(self) -> Self:
         return self
@@ -80,7 +82,14 @@ class Consumer:
 
     subscribe = blocking(AsyncConsumer.subscribe)
 
-    unsubscribe = blocking(AsyncConsumer.unsubscribe)
+    def unsubscribe(self) -> None:
+        """Leave the group. The program may then call `subscribe` or `assign`."""
+        self._note_leaving()
+        background.run_blocking(self._client.unsubscribe())
+
+    def _note_leaving(self) -> None:
+        # The loop's thread cannot see the exception of this one.
+        self._client.last_poll.note_leaving(sys.exception(), self._outer_error)
 
     @property
     def subscription(self) -> list[str]:
@@ -147,12 +156,14 @@ class Consumer:
         """
         batch = 500 if not self._client.in_group else 1
         while True:
-            yield from self.poll(timeout_s=3600, max_records=batch)
+            # A plain copy: as in `async for`, a `break` leaves the loop after its record.
+            yield from self.poll(timeout_s=3600, max_records=batch)[:]
 
     def close(self, *, commit: bool = True) -> None:
-        """Leave the group, and close.
+        """Leave the group, and close. It commits the same records as `ottla.Consumer.stop`.
 
         Args:
-            commit: Whether to commit the positions after the returned records, unless auto commit is disabled.
+            commit: Whether to commit the positions after the processed records, unless auto commit is disabled.
         """
+        self._note_leaving()
         background.run_blocking(self._client.stop(commit=commit))

@@ -56,6 +56,7 @@ class Handover:
         self._closed = False
         self._refusal: Exception | None = None
         process_channels.started(self)
+        producer.last_records.before_sending.add(self._append_all)
 
     @property
     def channels(self) -> BrokerChannels | None:
@@ -122,10 +123,13 @@ class Handover:
 
         It runs in the producer's loop without a pause, so that no cancellation leaves records for the next transaction.
         """
-        while self._queue:
-            self._append_queued()
+        self._append_all()
         refusal, self._refusal = self._refusal, None
         return refusal
+
+    def _append_all(self) -> None:
+        while self._queue:
+            self._append_queued()
 
     async def _take_all(self) -> None:
         while self._queue:

@@ -15,6 +15,7 @@ from ottla.client.delayed.due import DeliveryTime
 from ottla.client.producer import CompressionName
 from ottla.client.producer import Producer as AsyncProducer
 from ottla.client.record_accumulator import OUTDATED
+from ottla.client.records import copied_parts
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
 from ottla.client.transactions.transaction import GroupConsumer, outside_transaction
@@ -114,6 +115,7 @@ class Producer:
         timestamp_ms: int | None,
         due: DeliveryTime | None = None,
     ) -> "Future[RecordMetadata]":
+        key, value, headers = copied_parts(key, value, headers)
         if tracing.is_active:
             self._producer.checked_size(key, value, headers)
             headers = tracing.headers(topic, headers)

@@ -19,6 +19,7 @@ from ottla.client.pushback import pushback_s
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import wall_ms
+from ottla.common.concurrency import run_to_their_ends
 from ottla.records.record import Header
 from ottla.v1 import log_pb2, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
@@ -85,11 +86,36 @@ class DelayedSender:
         self._sending = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._pending: set[Batch] = set()
         self._queues: dict[tuple[str, bytes | None], _KeyQueue] = {}
+        self._interrupted: list[tuple[Sequence[_Sent], pb.PublishRequest]] = []
+        """The requests whose tasks were cancelled."""
 
     @property
     def idle(self) -> bool:
         """Return whether all records were delivered or have failed."""
         return not self._pending
+
+    @property
+    def batches(self) -> list[Batch]:
+        """One for each record that is not delivered yet."""
+        return list(self._pending)
+
+    def resume(self) -> None:
+        """Continue after all tasks were cancelled."""
+        workers = [(key, queue) for key, queue in self._queues.items() for _ in range(queue.in_flight)]
+
+        async def repeat(together: Sequence[_Sent], request: pb.PublishRequest) -> None:
+            try:
+                await self._publish(together, request)
+            except ClientError as error:
+                for sent in together:
+                    self._failed(sent.batch, error)
+
+        async def repeat_and_continue() -> None:
+            await run_to_their_ends([repeat(*interrupted) for interrupted in self._interrupted])
+            for key, queue in workers:
+                self._background.spawn(self._deliver_all(key, queue))
+
+        self._background.spawn(repeat_and_continue())
 
     def send(self, record: NewDelayed) -> Delivery:
         """Send a record. Its delivery returns the partition, with the offset -1."""
@@ -101,7 +127,7 @@ class DelayedSender:
         batch.builder.append(stamp_ms, record.key, record.value, record.headers)
         batch.memory = batch.size + TASK_BYTES
         self._pending.add(batch)
-        key = record.topic, None if record.key is None else bytes(record.key)
+        key = record.topic, record.key
         queue = self._queues.get(key)
         if queue is None:
             queue = self._queues[key] = _KeyQueue(1 if record.key is not None else MAX_IN_FLIGHT_WITHOUT_KEY)
@@ -164,18 +190,18 @@ class DelayedSender:
         batch.failed(error)
         self._forget(batch)
 
-    async def _publish(self, together: Sequence[_Sent]) -> None:
+    async def _publish(self, together: Sequence[_Sent], interrupted: pb.PublishRequest | None = None) -> None:
         """Retry a request until it succeeds. Raises UnknownOutcomeError, and BrokerError if nothing was stored."""
+        request = interrupted or _request_of(together)
+        try:
+            await self._retry(together, request, in_doubt=interrupted is not None)
+        except asyncio.CancelledError:
+            self._interrupted.append((together, request))
+            raise
+
+    async def _retry(self, together: Sequence[_Sent], request: pb.PublishRequest, *, in_doubt: bool) -> None:
         loop = asyncio.get_running_loop()
         first, since_s = together[0].record, together[0].batch.created_s
-        request = pb.PublishRequest(
-            topic=first.topic,
-            records=[_plain(sent.record) for sent in together],
-            request_id=uuid4().hex,
-            partition=first.partition,
-        )
-        _set_due(request, first.due)
-        in_doubt = False
 
         async def attempt(stub: "messaging_pb2_grpc.MessagingServiceAsyncStub", timeout_s: float) -> pb.PublishResponse:
             nonlocal in_doubt
@@ -211,11 +237,18 @@ class DelayedSender:
             self._forget(batch)
 
 
+def _request_of(together: Sequence[_Sent]) -> pb.PublishRequest:
+    first = together[0].record
+    records = [_plain(sent.record) for sent in together]
+    request = pb.PublishRequest(topic=first.topic, records=records, request_id=uuid4().hex, partition=first.partition)
+    _set_due(request, first.due)
+    return request
+
+
 def _plain(record: NewDelayed) -> log_pb2.Record:
     return log_pb2.Record(
-        # The generated code accepts only bytes.
-        key=None if record.key is None else bytes(record.key),
-        value=None if record.value is None else bytes(record.value),
+        key=record.key,
+        value=record.value,
         headers=[log_pb2.Header(key=key, value=value) for key, value in record.headers],
         timestamp_ms=record.timestamp_ms or 0,
     )

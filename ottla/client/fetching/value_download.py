@@ -5,15 +5,12 @@ nothing, and no position passes a record that the program has not got.
 """
 
 import asyncio
-import logging
 
 from ottla.client.background import Background
 from ottla.client.claim_checks.value_store import ValueStore
-from ottla.client.errors import ClaimCheckError
+from ottla.client.errors import ClaimCheckError, NoValueStoreError
 from ottla.records.record import Record
 from ottla.retries.outage import Outage
-
-log = logging.getLogger("ottla")
 
 
 class ValueDownload:
@@ -27,16 +24,14 @@ class ValueDownload:
         self._requested: tuple[str, Record] | None = None
         self._result: Record | ClaimCheckError | None = None
         """None while the requested download runs."""
-        self._warned_topics: set[str] = set()
 
     def take(self, topic: str, record: Record) -> Record | ClaimCheckError | None:
-        """Return the record with its value, or why the download has failed. None: it has not ended yet.
-
-        Without a store the record stays as it is, so that no producer can stop a consumer that uses no large values.
-        """
+        """Return the record with its value, or why the download has failed. None: it has not ended yet."""
         if not self._store.url:
-            self._warn_once(topic, record)
-            return record
+            return NoValueStoreError(
+                "the value is in an object store: set claim.check.url in the client's configuration, or pass "
+                "resolve_claim_checks=False to get its claim check instead"
+            )
         if self._requested is not None and self._result is None:
             return None
         result, self._result = self._result, None
@@ -48,16 +43,6 @@ class ValueDownload:
         self._requested = (topic, record)
         self._background.spawn(self._download(topic, record))
         return None
-
-    def _warn_once(self, topic: str, record: Record) -> None:
-        if topic not in self._warned_topics:
-            self._warned_topics.add(topic)
-            log.warning(
-                "the record at offset %d of %s has a claim check for a large value. This consumer returns claim checks "
-                "as they are: set claim.check.url in its configuration to download the values",
-                record.offset,
-                topic,
-            )
 
     async def _download(self, topic: str, record: Record) -> None:
         try:

@@ -72,6 +72,20 @@ def rows(within: Page | Locator, table: str) -> Locator:
 
 
 @pytest.mark.level("ci")
+def test_a_compacted_topic_grows_only_after_a_confirmation(cluster: LocalCluster, tab: ConsoleTab) -> None:
+    with Admin(cluster.bootstrap) as admin:
+        admin.create_topic("seats", partitions=1, configs={"cleanup.policy": "compact"})
+        tab.visit(cluster.node(1).http, "/topics/seats")
+        dialog = open_dialog(tab.page, "Add partitions")
+        dialog.get_by_label("New number of partitions").fill("2")
+        expect(dialog.get_by_role("button", name="Add", exact=True)).to_be_disabled()
+        dialog.get_by_label("to confirm").fill("seats")
+        submit(dialog, "Add")
+        expect(rows(tab.page, "Partitions")).to_have_count(2)
+        admin.delete_topic("seats")
+
+
+@pytest.mark.level("ci")
 def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalCluster, tab: ConsoleTab) -> None:
     page = tab.page
     tab.visit(cluster.node(1).http, "/topics")

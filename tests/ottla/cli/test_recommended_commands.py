@@ -94,7 +94,7 @@ COMMANDS = {
     "ottla topics create {} --config cleanup.policy=compact": Recommended(
         "ottla topics create seats --config cleanup.policy=compact", TABLE_TOPIC
     ),
-    "ottla topics alter %s --config cleanup.policy=compact": Recommended(
+    "ottla topics alter {} --config cleanup.policy=compact": Recommended(
         "ottla topics alter seats --config cleanup.policy=compact", TABLE_TOPIC
     ),
     "ottla topics alter {} --config delete.retention.ms=86400000": Recommended(

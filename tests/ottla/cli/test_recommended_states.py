@@ -69,7 +69,7 @@ def test_a_topic_can_be_made_fit_for_a_table(
         except ClientError as error:
             return str(error)
 
-    for change in ("", "cleanup.policy=delete", "delete.retention.ms=100"):
+    for change in ("", "cleanup.policy=delete --config retention.ms=60000", "delete.retention.ms=100"):
         if change:
             ottla(f"topics alter seats --config {change}")
         assert len(follow(ottla, complaint())) == 1

@@ -126,12 +126,19 @@ def test_an_outage_skips_nothing(config: ottla.ClientConfig, topic: str, monkeyp
         assert [record.value for _ in range(2) for record in consumer.poll(LIMIT_S)] == [LARGE, LARGE[::-1]]
 
 
-def test_a_consumer_without_the_setting_gets_claim_checks_and_one_warning(
-    config: ottla.ClientConfig, topic: str, caplog: pytest.LogCaptureFixture
+def test_a_consumer_without_the_setting_raises_unless_it_asks_for_claim_checks(
+    config: ottla.ClientConfig, topic: str
 ) -> None:
-    send(config, topic, LARGE, LARGE)
-    assert [has_claim_check(record) for record in read(config.bootstrap, topic, 2)] == [True, True]
-    assert caplog.text.count("set claim.check.url") == 1
+    send(config, topic, b"small", LARGE)
+    with sync.Consumer(config.bootstrap, group_id=topic) as consumer:
+        consumer.assign([(topic, 0)])
+        assert consumer.poll(LIMIT_S)[0].value == b"small"
+        for _ in range(2):
+            with pytest.raises(ottla.UnreadableRecordsError, match=r"claim\.check\.url.*resolve_claim_checks=False"):
+                consumer.poll(LIMIT_S)
+    with sync.Consumer(config.bootstrap, group_id=topic, resolve_claim_checks=False) as consumer:
+        consumer.assign([(topic, 0)])
+        assert has_claim_check(consumer.poll(LIMIT_S)[0])
 
 
 def forged(key: str, size: object = 1, headers: Any = (VERSION,)) -> Record:

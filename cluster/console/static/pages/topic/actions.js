@@ -6,14 +6,17 @@ import { bytes, parseDateTime, plural, zone } from "../../ui/format.js";
 import { navigate, path } from "../../ui/location.js";
 import { html, useState } from "../../ui/preact.js";
 
-export function AddPartitions({ topic, count, onClose }) {
+export function AddPartitions({ topic, count, isCompacted, onClose }) {
   async function add({ total }) {
     await request("POST", path`/topics/${topic}/partitions`, { total });
     toast(`Topic ${topic} now has ${total} partitions.`);
   }
-  return html`<${FormDialog} title="Add partitions" submit="Add" onSubmit=${add} onClose=${onClose}>
+  return html`<${FormDialog} title="Add partitions" submit="Add" danger=${isCompacted} confirmName=${isCompacted ? topic : undefined}
+    onSubmit=${add} onClose=${onClose}>
     <p>Adding partitions maps many keys to a different partition, so consumers may get a key's new records
       before its older ones. Partitions cannot be removed.</p>
+    ${isCompacted && html`<p>This topic is compacted. A key that moves keeps its old value in its old partition for
+      good, and readers cannot tell which of the two is the latest.</p>`}
     <${Field} label="New number of partitions" name="total" type="number" min=${count + 1} required hint="The topic has ${count}." />
   <//>`;
 }

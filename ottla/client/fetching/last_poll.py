@@ -1,0 +1,84 @@
+"""Which records of its last poll a program has not processed when it closes its consumer. Pure.
+
+A poll counts the records of the one before as processed. At the end there is no further poll, so two signs are used: a
+loop over the records that was left early, and an exception on its way through the program. Both can only make the
+group read records again.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Any, TypeVar
+
+from ottla.client.records import ConsumerRecord, TopicPartition
+
+T = TypeVar("T")
+
+
+class PolledList(list[T]):
+    """A list that notes how far it was iterated."""
+
+    unfinished_at: int | None = None
+    """The index of the item that an iteration has handed out last, unless that iteration has reached the end."""
+
+    def __iter__(self) -> Iterator[T]:
+        for index, item in enumerate(super().__iter__()):
+            self.unfinished_at = index
+            try:
+                yield item
+            except GeneratorExit:
+                # An inner loop over the same list may have finished meanwhile.
+                self.unfinished_at = index
+                raise
+        self.unfinished_at = None
+
+
+class LastPoll:
+    """The latest result of `poll` or `poll_partitions`, or the latest record of an iteration over the consumer."""
+
+    def __init__(self) -> None:
+        self._returned: Sequence[Any] = ()
+        self._handed_out: PolledList[Any] | None = None
+        """The program's copy, which it may sort or empty."""
+        self._sought: set[TopicPartition] = set()
+        self._has_failed = False
+
+    def note(self, returned: Sequence[Any]) -> None:
+        """Count all earlier records as processed."""
+        self._returned, self._handed_out, self._has_failed = returned, None, False
+        self._sought.clear()
+
+    def hand_out(self, returned: Sequence[T]) -> list[T]:
+        """Do the same as `note`, and return the list for the program."""
+        self.note(returned)
+        self._handed_out = handed_out = PolledList(returned)
+        return handed_out
+
+    def note_leaving(self, error: BaseException | None, outer_error: BaseException | None) -> None:
+        """Note the exception with which the program leaves its group, if any. One that it was handling already when it
+        created the consumer says nothing about the records.
+        """
+        self._has_failed |= error is not None and error is not outer_error
+
+    def note_seek(self, partition: TopicPartition) -> None:
+        """Leave the position of a partition to the program."""
+        self._sought.add(partition)
+
+    def unprocessed_offsets(self) -> dict[TopicPartition, int]:
+        """Return the first offset that may not be processed, for the partitions that have one."""
+        items = self._returned
+        if not self._has_failed:
+            if self._handed_out is None or self._handed_out.unfinished_at is None:
+                return {}
+            items = self._handed_out[self._handed_out.unfinished_at :]
+        # The program may have put other things into its list.
+        known, offsets = set(map(id, items)), dict[TopicPartition, int]()
+        for item in self._returned:
+            if id(item) in known:
+                offsets.setdefault(*_first_position(item))
+        return {partition: offset for partition, offset in offsets.items() if partition not in self._sought}
+
+
+def _first_position(item: Any) -> tuple[TopicPartition, int]:
+    if isinstance(item, ConsumerRecord):
+        return TopicPartition(item.topic, item.partition), item.offset
+    partition, records = item
+    return partition, records[0].offset
