@@ -17,7 +17,6 @@ from typing import NamedTuple
 
 from benchmarks.compare import progress
 from ottla.cluster.replication import housekeeping
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.records.batch import assign
 from ottla.records.record import BatchBuilder
 from ottla.storage.append_times import AppendTimes
@@ -76,7 +75,7 @@ def _write_in_process(logs: AgedLogs, partition: int) -> None:
 
 
 async def _write(logs: AgedLogs, partition: int) -> None:
-    config, created_ms = LogConfig(metadata_level=ACTIVE_INDEX_LEVEL), _now_ms()
+    config, created_ms = LogConfig(), _now_ms()
     with closing(RealDisk(logs.folder)) as disk:
         log = PartitionLog.create(disk, f"{TOPIC}-{partition}", config, now_ms=created_ms)
         for first in range(0, logs.end_offset, BATCHES_PER_APPEND):

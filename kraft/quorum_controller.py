@@ -55,6 +55,7 @@ from ottla.kraft.metadata.requests import (
     Request,
     RestoreMetadata,
     SettleBroker,
+    UpdateMetadataLevel,
 )
 from ottla.kraft.metadata.safe_stop import NO_STOP_FACTS, StopFacts
 from ottla.kraft.metadata.soft_state.broker_clocks import BrokerClocks
@@ -165,6 +166,7 @@ class QuorumController:
         incarnation: UUID,
         in_use: Callable[[int], frozenset[tuple[UUID, int]]],
         compare_logs: Callable[[Collection[tuple[str, int]]], Awaitable[tuple[ComparedLogs, ...]]],
+        outlast_older_nodes: Callable[[], Awaitable[None]],
     ) -> None:
         self.on_deposed: Callbacks[()] = Callbacks()
         """Runs when this node has lost leadership."""
@@ -176,6 +178,8 @@ class QuorumController:
         """
         self.compare_logs = compare_logs
         """Asks the replicas of these partitions for their logs."""
+        self._outlast_older_nodes = outlast_older_nodes
+        """Waits until no node runs, or has a lease, that does not support the lowest metadata level."""
         self.registering: list[int] = []
         """The nodes whose registrations wait until no partition relies on their previous processes."""
         self.bootstrap = Bootstrap()
@@ -301,6 +305,9 @@ class QuorumController:
 
     async def _take_over(self) -> None:
         await self._driver.read()
+        if self._has_old_level:
+            await self._outlast_older_nodes()
+            await self._driver.read()
         # After a refused proposal, this node takes over again in the same term. Its earlier proposals are still in the
         # log and will be committed, so the next ones must be based on them.
         while self._has_unapplied_proposals():
@@ -325,7 +332,15 @@ class QuorumController:
         if not self._metadata.image.cluster_id:
             await self._handle(self.bootstrap)
             log.info("cluster formed", cluster_id=self._metadata.image.cluster_id)
+        if self._has_old_level:
+            # Nothing else is proposed first: the records of this release need that level.
+            await self._handle(UpdateMetadataLevel(level=records.MIN_METADATA_LEVEL))
+            log.info("metadata level raised", metadata_level=records.MIN_METADATA_LEVEL)
         log.info("controller is active", node=self._node_id, offset=self._metadata.image.offset)
+
+    @property
+    def _has_old_level(self) -> bool:
+        return 0 < self._metadata.image.metadata_level < records.MIN_METADATA_LEVEL
 
     def _has_unapplied_proposals(self) -> bool:
         node = self._driver.node

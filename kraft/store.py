@@ -80,7 +80,10 @@ class RaftStore:
         hard_state = _read_hard_state(disk, folder)
         names = snapshot_file.find(disk, folder)
         snapshot = SnapshotFile(disk, f"{folder}/{names[-1]}") if names else None
-        config = LogConfig(segment_bytes=segment_bytes, retention_ms=-1, max_message_bytes=1 << 30)
+        # No scrub reads this log, so a start checks it.
+        config = LogConfig(
+            segment_bytes=segment_bytes, retention_ms=-1, max_message_bytes=1 << 30, resumes_at_checkpoint=False
+        )
         if any(name.endswith(".log") for name in disk.list(folder)):
             synced = synced_end.read_offset(disk, folder)
             log = await disk.work(

@@ -67,6 +67,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Whether every record is decoded before it is accepted; the header is always checked."""
     producer_id_expiration_ms: int = 24 * HOUR_MS
     """The state of an idempotent producer is deleted when it has appended nothing for this long."""
+    resumes_at_checkpoint: bool = True
+    """Whether checkpoints let a start skip most of the active segment. Reads and the scrub then find its damage."""
     metadata_level: int = 0
     """The cluster's metadata level, which chooses the formats of the log's files; 0 while it is unknown."""
     flush: Literal["sync", "os"] = "sync"

@@ -8,7 +8,6 @@ from itertools import pairwise
 from crc32c import crc32c
 from msgspec.structs import replace
 
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.storage import append_times, log_checkpoint
 from ottla.storage.disk import DISK_FULL_ERRNOS
 from ottla.storage.errors import SegmentDamagedError
@@ -253,7 +252,7 @@ def correct_times(log: LogState, first_ms: int, last_ms: int, by_ms: int) -> Non
 def _saves_active_index(log: LogState) -> bool:
     """Return whether a start could continue at a checkpoint. It must check a segment with gaps or damage as a whole."""
     active = log.active
-    return log.metadata_level >= ACTIVE_INDEX_LEVEL and active.size > 0 and not active.name.gaps and not active.damage
+    return log.config.resumes_at_checkpoint and active.size > 0 and not active.name.gaps and not active.damage
 
 
 def _with_digest(content: LogCheckpoint) -> LogCheckpoint:
@@ -282,7 +281,7 @@ def _checkpoint_of(log: LogState) -> LogCheckpoint:
         crc_sums={segment.name.key: crc_sum for segment in log.segments if (crc_sum := segment.crc_sum) is not None},
         superseding_end=log.superseding_end,
         knows_superseding_end=log.knows_superseding_end,
-        snapshots=tuple(log.snapshots) if log.metadata_level >= ACTIVE_INDEX_LEVEL else (),
+        snapshots=tuple(log.snapshots) if log.config.resumes_at_checkpoint else (),
     )
 
 

@@ -7,7 +7,6 @@ Methods that are not awaited do not wait for the disk: data goes to the page cac
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.records.batch import BatchHeader
 from ottla.records.buffer import Buffer
 from ottla.records.transactions import AbortedTransaction
@@ -418,8 +417,7 @@ class PartitionLog:
     @property
     def recovery_cost(self) -> int:
         """The work that a checkpoint would spare a start after a crash, as a number of small batches."""
-        state = self._state
-        return state.recovery_cost if state.metadata_level >= ACTIVE_INDEX_LEVEL else 0
+        return self._state.recovery_cost
 
     async def checkpoint(self) -> None:
         """Sync the log and write a checkpoint for the next start.

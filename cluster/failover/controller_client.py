@@ -5,7 +5,7 @@ from functools import partial
 
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff, timeout_on_change
 from ottla.cluster.failover.controller_locator import ControllerLocator
-from ottla.cluster.peers.network import Peer, PeerGoneError, TrafficClass
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import NotControllerError, Refusal
@@ -75,10 +75,6 @@ class ControllerClient:
             return await self._attempt(request, timeout_s)
         except (PeerGoneError, NotControllerError, TimeoutError) as error:
             raise ControllerUnavailableError(str(error) or "no answer in time") from error
-
-    async def call_node(self, node: Peer, request: ControllerRequest, timeout_s: float) -> Reply:
-        """Ask a given node once, for a caller that has no metadata yet. Raises PeerGoneError, NotControllerError."""
-        return (await self._controllers.call(node, request, timeout_s)).reply
 
     @property
     def why_unanswered(self) -> str:

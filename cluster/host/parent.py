@@ -9,7 +9,7 @@ import signal
 import socket
 import sys
 import time
-from contextlib import closing, suppress
+from contextlib import suppress
 from typing import NamedTuple, NoReturn
 
 from ottla.cluster.errors import ConfigurationError
@@ -19,7 +19,6 @@ from ottla.cluster.host.node_count import read_count, store_count
 from ottla.cluster.host.sizing import Resize, chosen_count, fitting_count
 from ottla.cluster.host.supervision import Supervision
 from ottla.cluster.logging.setup import configure
-from ottla.cluster.membership.old_levels import refuse_old_directory
 from ottla.cluster.node.process import load_modules, report, run_configured_node
 from ottla.cluster.settings.cgroup_limits import core_limit, memory_limit
 from ottla.cluster.settings.endpoints import PEER
@@ -27,7 +26,6 @@ from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
 from ottla.cluster.settings.security_protocols import listener_config, security_protocols
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.storage.real_disk import RealDisk
 
 log = get_logger("host")
 
@@ -53,8 +51,6 @@ def run_host(sources: SettingsSources, config: NodeConfig, option: str | None) -
         log.info("the host keeps its stored number of nodes", nodes=count, to_fit_its_limits=f"--nodes {fitting}")
     if count == (stored or 1) == 1:
         if option == "auto" and stored is None:
-            with closing(RealDisk(config.log_dir)) as disk:
-                refuse_old_directory(disk)
             store_count(config, count)
         run_configured_node(sources, config)
     if sys.platform != "linux":

@@ -4,15 +4,14 @@
 """
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
-from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.membership.admission import JoinQuorum
-from ottla.cluster.membership.introductions import request_introduction
+from ottla.cluster.membership.introductions import request_introduction, request_introductions
 from ottla.cluster.membership.join_decision import FormCluster, JoinCluster, NodeIntroduction, RetryJoin, next_step
-from ottla.cluster.membership.old_levels import confirm_cluster_level
+from ottla.cluster.membership.old_levels import older_nodes_obstacle
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork
@@ -62,7 +61,6 @@ class ClusterJoiner:
         quorum: QuorumService,
         incarnation: Incarnation,
         controller: ControllerLocator,
-        controller_client: ControllerClient,
         max_wait_ms: int,
     ) -> None:
         """A member waits `max_wait_ms` for an election before it asks other nodes why there is none."""
@@ -73,7 +71,6 @@ class ClusterJoiner:
         self._quorum = quorum
         self._incarnation = incarnation
         self._controller = controller
-        self._controller_client = controller_client
         self._max_wait_s = max_wait_ms / 1000
         self._members = Membership(())
         # Addresses at which nodes answered, where they differ from the quorum's log.
@@ -132,7 +129,7 @@ class ClusterJoiner:
         )
 
     async def maintain_membership(self) -> None:
-        """Make this node a member and keep it one, until cancelled. Raises UnsupportedMetadataLevelError."""
+        """Make this node a member and keep it one, until cancelled."""
         loop = asyncio.get_running_loop()
         led_s = loop.time()
         pause_s = PAUSE_S
@@ -189,7 +186,7 @@ class ClusterJoiner:
 
     async def _survey(self) -> bool:
         """Ask the known nodes for their state and act on it. Returns whether to retry quickly."""
-        introductions = await self._request_introductions(self._identity.listed.items())
+        introductions = await self.ask_members()
         if self._driver.node.leader_id is not None:
             return True
         if self._driver.node.last_index:
@@ -209,22 +206,15 @@ class ClusterJoiner:
                 self._log_reason(reason)
         return False
 
-    async def _request_introductions(self, listed: Iterable[tuple[int, str]]) -> dict[int, NodeIntroduction]:
+    async def ask_members(self) -> dict[int, NodeIntroduction]:
         """Return the answers of the configured voters and the log's members, and record where they answered."""
         known = {Peer(member.node_id, member.address) for member in self._members.members}
-        known |= {Peer(node_id, address) for node_id, address in listed}
+        known |= {Peer(node_id, address) for node_id, address in self._identity.listed.items()}
+        others = (peer for peer in known if peer.node_id != self._identity.node_id)
         introductions: dict[int, NodeIntroduction] = {}
-
-        async def ask(peer: Peer) -> None:
-            answer = await request_introduction(self._network, peer)
-            if answer is not None and answer.node_id == peer.node_id:
-                introductions[peer.node_id] = answer
-                self._discovered_addresses[peer.node_id] = peer.address
-
-        async with asyncio.TaskGroup() as tasks:
-            for peer in sorted(known, key=lambda candidate: (candidate.node_id, candidate.address)):
-                if peer.node_id != self._identity.node_id:
-                    tasks.create_task(ask(peer))
+        for peer, answer in (await request_introductions(self._network, others)).items():
+            introductions[peer.node_id] = answer
+            self._discovered_addresses[peer.node_id] = peer.address
         for introduction in introductions.values():
             if introduction.leader_id not in (-1, self._identity.node_id) and introduction.leader_address:
                 self._discovered_addresses.setdefault(introduction.leader_id, introduction.leader_address)
@@ -233,9 +223,9 @@ class ClusterJoiner:
 
     async def _join_through(self, introductions: Mapping[int, NodeIntroduction]) -> bool:
         """Join through these nodes if this release supports their cluster. Returns whether to retry quickly."""
-        members = [introduction for introduction in introductions.values() if not introduction.is_new]
-        if members and not self._is_member() and not await confirm_cluster_level(members, self._controller_client):
-            self._log_reason("no active controller has told this node the cluster's metadata level yet")
+        # A node that asks to join with an empty disk at once loses its place among the voters.
+        if not self._is_member() and (obstacle := older_nodes_obstacle(introductions)):
+            self._log_reason(obstacle)
             return False
         return await self._join({node: self._discovered_addresses.get(node, "") for node in introductions})
 

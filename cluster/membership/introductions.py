@@ -1,5 +1,8 @@
 """The request with which a node identifies any other node."""
 
+import asyncio
+from collections.abc import Iterable
+
 import msgspec
 
 from ottla.cluster.membership.join_decision import NodeIntroduction
@@ -17,3 +20,18 @@ async def request_introduction(network: PeerNetwork, peer: Peer) -> NodeIntroduc
         return _decoder.decode(await network.call(peer, INTRODUCE, b"", TIMEOUT_S))
     except (OttlaError, msgspec.MsgspecError):
         return None
+
+
+async def request_introductions(network: PeerNetwork, peers: Iterable[Peer]) -> dict[Peer, NodeIntroduction]:
+    """Ask all at once, and return the introductions of those that answer with the expected id."""
+    introductions = {}
+
+    async def ask(peer: Peer) -> None:
+        answer = await request_introduction(network, peer)
+        if answer is not None and answer.node_id == peer.node_id:
+            introductions[peer] = answer
+
+    async with asyncio.TaskGroup() as tasks:
+        for peer in sorted(peers, key=lambda candidate: (candidate.node_id, candidate.address)):
+            tasks.create_task(ask(peer))
+    return introductions

@@ -36,6 +36,7 @@ from ottla.cluster.membership import directory_id
 from ottla.cluster.membership.cluster_joiner import ClusterJoiner, Identity
 from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
 from ottla.cluster.membership.lineage import lineage
+from ottla.cluster.membership.old_levels import outlast_older_nodes
 from ottla.cluster.membership.quorum_port import QuorumPort
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
@@ -196,13 +197,7 @@ class Broker:
         self.router: Router = Router(
             self.node_id, environment.network, self.links, self.metadata, self.clock, lambda: self.lease.health
         )
-        self.rpc = PeerRpc(
-            self.node_id,
-            environment.network,
-            self.addresses,
-            self.router.find_request_route,
-            lambda: self.image.metadata_level,
-        )
+        self.rpc = PeerRpc(self.node_id, environment.network, self.addresses, self.router.find_request_route)
         self.controller_location = ControllerLocator(self.driver, self.links)
         self.quorum_port = QuorumPort(self.driver, self.links)
         self.quorum = QuorumService(
@@ -243,6 +238,9 @@ class Broker:
             incarnation=self.incarnation.id,
             in_use=lambda node_id: self.replicas.in_use(node_id),
             compare_logs=lambda partitions: self.leaderless.compare_logs(partitions),
+            outlast_older_nodes=lambda: outlast_older_nodes(
+                self.metadata, self.joiner.ask_members, config.broker_session_timeout_ms / 1000
+            ),
         )
         self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level)
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
@@ -264,7 +262,6 @@ class Broker:
             self.quorum,
             self.incarnation,
             self.controller_location,
-            self.controller_client,
             max_wait_ms=2 * config.controller_quorum_election_timeout_ms,
         )
         self.foreign_voters = ForeignVoterCheck(self.voters, self.driver, self.links, network, self.incarnation)

@@ -3,12 +3,14 @@
 import asyncio
 
 from ottla.cluster.membership.lineage import LeftBehindError
+from ottla.cluster.membership.old_levels import ask_for_lowest_level
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.peer_service import BrokerPeerService
 from ottla.common.concurrency import run_uncancelled
 from ottla.common.node_log import get_logger
 from ottla.kraft import recovery
 from ottla.kraft.metadata.effective_config import ignored_static
+from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
 
 log = get_logger("broker")
 
@@ -84,7 +86,11 @@ class Lifecycle:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(broker.joiner.maintain_membership())
             tasks.create_task(self._check_foreign_voters())
-            await broker.lease.register_broker()
+            while not broker.lease.registered.is_set():
+                try:
+                    await broker.lease.register_broker()
+                except UnsupportedMetadataLevelError as refusal:
+                    await ask_for_lowest_level(refusal, broker.metadata, broker.controller_client)
             await broker.metadata.applied(broker.incarnation.broker_epoch)
             tasks.create_task(broker.lease.run_lease_renewals())
             # The node may be unfenced from now on, and report that it serves while it waits for the disk.

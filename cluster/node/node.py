@@ -35,6 +35,7 @@ from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, Serv
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
+from ottla.cluster.membership.old_levels import find_old_directory, wait_to_open
 from ottla.cluster.node.access.security_removal import record_access_controls, refuse_security_removal
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.environment import BrokerEnvironment
@@ -66,7 +67,7 @@ from ottla.cluster.settings.endpoints import (
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.cluster.settings.security_protocols import insecure_listeners
-from ottla.common.concurrency import run_uncancelled
+from ottla.common.concurrency import run_uncancelled, run_until_first_ends
 from ottla.common.histogram import Durations
 from ottla.common.node_log import get_logger
 
@@ -184,6 +185,12 @@ class Node:
         http: HttpEndpoints,
         network: NodeNetwork,
     ) -> None:
+        if old := find_old_directory(environment.disk):
+            voters = parse_voters(self._config.controller_quorum_voters)
+            waiting = wait_to_open(old, self._config.node_id, voters, network.grpc)
+            await run_until_first_ends(waiting, self._signalled.wait(), self._stop_requested.wait())
+            if self._signalled.is_set() or self._stop_requested.is_set():
+                return
         broker = self.broker = await Broker.open(self._config, environment, endpoints)
         self.security.enforce_quotas(AddressQuotas(broker.metadata, broker.clock))
         http.opened(broker, environment.disk, node_listeners.kafka, self._host)

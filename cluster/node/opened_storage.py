@@ -4,7 +4,6 @@ import asyncio
 from contextlib import suppress
 
 from ottla.cluster.membership import directory_id
-from ottla.cluster.membership.old_levels import refuse_old_directory
 from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.replication import high_watermarks
 from ottla.cluster.settings.node_config import NodeConfig
@@ -27,10 +26,9 @@ async def open_storage(
 ) -> tuple[LogDirectory, directory_id.DirectoryIdentity, RaftStore]:
     """Lock and load the data directory.
 
-    Raises DataDirectoryError, UnsupportedMetadataLevelError, and the storage's errors for unreadable files.
+    Raises DataDirectoryError and the storage's errors for unreadable files.
     """
     disk = environment.disk
-    refuse_old_directory(disk)
     directory = await LogDirectory.open(
         disk, node_id=config.node_id, cluster_id=config.cluster_id or None, is_translated=bool(config.translation)
     )

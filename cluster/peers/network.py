@@ -12,7 +12,6 @@ from typing import Protocol
 import msgspec
 
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.records import RECORDS_CLASS_LEVEL
 from ottla.storage.log_config import MAX_BATCH_BYTES
 
 FRAME_BYTES_MAX = MAX_BATCH_BYTES + (8 << 20)
@@ -63,11 +62,6 @@ class TrafficClass(Enum):
     """Clients' requests that carry records. A peer stops reading these when they fill their share of its memory, but
     may need other requests to answer them, such as VerifyTransaction. On one connection, two nodes could deadlock.
     """
-
-    def at_level(self, metadata_level: int) -> "TrafficClass":
-        """Return the class in which such requests are sent at a metadata level."""
-        is_unknown = self is TrafficClass.RECORDS and metadata_level < RECORDS_CLASS_LEVEL
-        return TrafficClass.CLIENTS if is_unknown else self
 
 
 class Peer(msgspec.Struct, frozen=True):

@@ -39,8 +39,6 @@ PORT = "TcpPort"
 """The call that returns the port of a node's TCP streams."""
 PORT_TIMEOUT_S = 1.0
 REQUEST_STREAMS = frozenset(traffic.value for traffic in TrafficClass)
-WITH_RECORDS = frozenset({"Publish", "PublishConditional", "StoreDelayed"})
-"""While the metadata level lacks the traffic class RECORDS, these requests use a second stream of the class CLIENTS."""
 OVER_GRPC = frozenset({"Replicate"})
 BLOCKED_S = 60.0
 """Time until TCP is tried again after a peer's TCP port was unreachable."""
@@ -94,7 +92,7 @@ class NodeNetwork:
         self._ports: dict[Peer, int] = {}
         self._blocked: dict[Peer, float] = {}
         """Loop time until which a peer's TCP port is not tried."""
-        self._request_streams: dict[tuple[Peer, TrafficClass, bool], RequestStream] = {}
+        self._request_streams: dict[tuple[Peer, TrafficClass], RequestStream] = {}
         self._closed = False
 
     async def serve(self, service: PeerService) -> None:
@@ -114,23 +112,19 @@ class NodeNetwork:
         if method == INTRODUCE:
             # The two nodes may not know each other yet, and streams require that they do.
             return await self.grpc.call(peer, method, request, timeout_s)
-        stream = self._request_stream(
-            peer, traffic, with_records=traffic is TrafficClass.CLIENTS and method in WITH_RECORDS
-        )
-        return await stream.call(method, request, timeout_s)
+        return await self._request_stream(peer, traffic).call(method, request, timeout_s)
 
-    async def connect_standby(self, peer: Peer, metadata_level: int) -> None:
+    async def connect_standby(self, peer: Peer) -> None:
         """Make the connections that this node needs if the peer becomes its leader. Raises PeerGoneError."""
         for method in OVER_GRPC:
             await self.grpc.connect_ahead(peer, method)
         for traffic in TrafficClass:
-            sent_as = traffic.at_level(metadata_level)
-            self._request_stream(peer, sent_as, with_records=sent_as is not traffic).ensure_open()
+            self._request_stream(peer, traffic).ensure_open()
 
-    def _request_stream(self, peer: Peer, traffic: TrafficClass, *, with_records: bool = False) -> RequestStream:
+    def _request_stream(self, peer: Peer, traffic: TrafficClass) -> RequestStream:
         if self._closed:
             raise PeerGoneError("this node has stopped and sends no more requests")
-        key = peer, traffic, with_records
+        key = peer, traffic
         stream = self._request_streams.get(key)
         if stream is None:
             stream = self._request_streams[key] = RequestStream(self, peer, traffic.value)

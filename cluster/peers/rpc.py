@@ -120,9 +120,7 @@ class PeerRpc:
         network: PeerNetwork,
         addresses: AddressBook,
         find_route: Callable[[int, TrafficClass], Route],
-        metadata_level: Callable[[], int],
     ) -> None:
-        self._metadata_level = metadata_level
         self.node_id = node_id
         self._network = network
         self._addresses = addresses
@@ -149,7 +147,7 @@ class PeerRpc:
     async def send(self, node: int | Peer, method: RpcMethod[Any, Any], request: object, timeout_s: float) -> bytes:
         """Return another node's reply. Raises PeerGoneError if there is none, for any reason."""
         data = msgspec.msgpack.encode(request)
-        node_id, traffic = _id_of(node), method.traffic.at_level(self._metadata_level())
+        node_id, traffic = _id_of(node), method.traffic
         if route := self.find_route(node_id, traffic):
             return await self._send_along(route, RelayRequest(node_id, method.name, data, timeout_s, traffic=traffic))
         return await self._send_directly(node, method.name, data, timeout_s, traffic)

@@ -19,4 +19,4 @@ async def keep_standby_channels(node_id: int, network: NodeNetwork, metadata: Me
             if broker_id != node_id and not broker.fenced and (peer := addresses.find(broker_id)) is not None:
                 # The replica fetcher reports a broker that it needs and cannot reach.
                 with suppress(PeerGoneError):
-                    await network.connect_standby(peer, metadata.image.metadata_level)
+                    await network.connect_standby(peer)

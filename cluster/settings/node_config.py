@@ -35,7 +35,7 @@ from ottla.kraft.metadata.config_definitions import BROKER_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.kafka_settings import KAFKA_ONLY_KEYS, OTHER_SPELLINGS, is_ignored, refusal_reason
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 
 NODES_FOLDER = "nodes"
 """The folder in `log.dir` with the data directories of the host's additional nodes."""
@@ -168,10 +168,11 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
     initial_metadata_level: Annotated[
         int,
         Meta(
-            ge=MIN_METADATA_LEVEL,
+            ge=1,
             le=LATEST_METADATA_LEVEL,
             description="The metadata level of a cluster that this node forms. Set a lower one if the cluster must be "
-            "able to run an older release. `ottla cluster raise-level` changes it later.",
+            "able to run the previous release. A level below 7 is raised to 7 at once. `ottla cluster raise-level` "
+            "changes it later.",
         ),
     ] = LATEST_METADATA_LEVEL
     cluster_id: Annotated[

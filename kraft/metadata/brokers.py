@@ -13,6 +13,7 @@ from ottla.kraft.metadata.errors import (
     DuplicateBrokerRegistrationError,
     InconsistentClusterIdError,
     InvalidRequestError,
+    StaleBrokerEpochError,
     UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
@@ -171,6 +172,9 @@ def heartbeat(
     Raises BrokerNotRegisteredError, StaleBrokerEpochError.
     """
     broker = draft.caller(request.node_id, request.broker_epoch)
+    if broker.max_metadata_level < draft.image.metadata_level:
+        # It was paused or cut off while the level was raised. Its next registration is refused for good.
+        raise StaleBrokerEpochError(f"broker {broker.node_id} has registered before the metadata level was raised")
     caught_up = request.metadata_offset >= broker.broker_epoch
     may_stop, obstacle = False, ""
     if request.wants_shutdown:

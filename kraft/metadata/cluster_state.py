@@ -13,7 +13,7 @@ from ottla.kraft.metadata.producer_ids import next_free_id
 from ottla.kraft.metadata.records import (
     CLUSTER,
     LATEST_METADATA_LEVEL,
-    SMALL_OFFSETS_SEGMENTS_LEVEL,
+    MIN_METADATA_LEVEL,
     ClusterId,
     Config,
     FeatureLevel,
@@ -25,7 +25,7 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 
 PRODUCER_ID_BLOCK = 1000
 OLD_OFFSETS_SEGMENT_BYTES = 100 << 20
-"""The default of `offsets.topic.segment.bytes` up to release 0.4.0."""
+"""The default of `offsets.topic.segment.bytes` below metadata level 7."""
 
 
 def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
@@ -74,13 +74,14 @@ def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> Control
         for node_id, broker in sorted(draft.delta.brokers().items())
         if broker.max_metadata_level < request.level
     ]
-    if behind:
+    # The controller raises a cluster to the lowest level only when no older release runs any more (`old_levels`).
+    if behind and request.level > max(current, MIN_METADATA_LEVEL):
         raise FeatureUpdateFailedError(
             f"the brokers {behind} do not support the metadata level {request.level}: upgrade or unregister them first"
         )
     if request.level > current:
         draft.emit(FeatureLevel(metadata_level=request.level))
-    if current < SMALL_OFFSETS_SEGMENTS_LEVEL <= request.level:
+    if current < MIN_METADATA_LEVEL <= request.level:
         _lower_offsets_segment_bytes(draft)
     return draft.result(MetadataLevelUpdated(level=request.level))
 

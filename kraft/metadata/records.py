@@ -20,16 +20,8 @@ from ottla.kraft.metadata.errors import UnreadableMetadataError
 from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 
-MIN_METADATA_LEVEL = 6
-"""The lowest level of a cluster that this release runs in. Its metadata log may begin at a lower one."""
-SMALL_OFFSETS_SEGMENTS_LEVEL = 7
-"""No node creates `__consumer_offsets` with segments of 100 MiB by default, so an existing topic is changed."""
-RECORDS_CLASS_LEVEL = 7
-"""All nodes accept and relay requests of the traffic class RECORDS."""
-TOPIC_GROWTH_LEVEL = 7
-"""All nodes can read `TopicGrowth`."""
-PULL_OPTIONS_LEVEL = 7
-"""No group's coordinator ignores `max_deliveries` and `start` of a forwarded Pull."""
+MIN_METADATA_LEVEL = 7
+"""The lowest level at which a broker of this release runs. A cluster that is stored at a lower one is raised first."""
 LATEST_METADATA_LEVEL = 8
 
 NO_LEADER = -1
@@ -160,7 +152,7 @@ class Topic(_Record, frozen=True, tag="topic"):
 
 
 class TopicGrowth(_Record, frozen=True, tag="topic_growth"):
-    """A topic has gained partitions for the first time since TOPIC_GROWTH_LEVEL, so its keys may have moved."""
+    """A topic has gained partitions for the first time, so its keys may have moved. Levels below 7 lack this record."""
 
     topic_id: UUID
     original_partitions: int

@@ -183,7 +183,7 @@ def _restore_topic(
     if draft.delta.topic_id(name) is not None:
         raise TopicExistsError(f"topic {name!r} already exists: delete it, or restore it with --topic and --as")
     draft.emit(r.Topic(name=name, topic_id=topic_id))
-    if topic.original_partitions and draft.image.metadata_level >= r.TOPIC_GROWTH_LEVEL:
+    if topic.original_partitions:
         draft.emit(r.TopicGrowth(topic_id=topic_id, original_partitions=topic.original_partitions))
     layers, defaults = config_layers(request.saved, topic=topic.name, static=request.static), draft.config_layers()
     # Other defaults than the source's could delete restored records, so the topic gets the source's as its own values.

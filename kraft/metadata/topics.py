@@ -23,7 +23,7 @@ from ottla.kraft.metadata.errors import (
     TopicExistsError,
     UnknownTopicError,
 )
-from ottla.kraft.metadata.records import TOPIC_GROWTH_LEVEL, Config, RemoveTopic, RetryLogClosure, Topic, TopicGrowth
+from ottla.kraft.metadata.records import Config, RemoveTopic, RetryLogClosure, Topic, TopicGrowth
 from ottla.kraft.metadata.replies import CreatedTopic, DeletedTopic, Done, TopicsCreated, TopicsDeleted
 from ottla.kraft.metadata.requests import (
     CloseRetryLog,
@@ -196,7 +196,7 @@ def _added_replicas(
 
 
 def _emit_added(draft: Draft, topic_id: UUID, first: int, replicas: Sequence[tuple[int, ...]]) -> None:
-    if draft.image.metadata_level >= TOPIC_GROWTH_LEVEL and not draft.image.topics_by_id[topic_id].original_partitions:
+    if not draft.image.topics_by_id[topic_id].original_partitions:
         draft.emit(TopicGrowth(topic_id=topic_id, original_partitions=first))
     for number, chosen in enumerate(replicas, start=first):
         draft.emit(assignments.new_partition(draft, topic_id, number, chosen))

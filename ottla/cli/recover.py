@@ -50,7 +50,6 @@ def recover(
 
 
 async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes: bool, json: bool) -> None:
-    from ottla.cluster.membership.old_levels import refuse_old_directory
     from ottla.cluster.settings.endpoints import PEER, advertised
     from ottla.cluster.settings.node_config import load
     from ottla.kraft import recovery
@@ -61,7 +60,6 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
     settings = load(file, os.environ, assignments)
     folder = _folder(settings.log_dir)
     disk = RealDisk(folder)
-    refuse_old_directory(disk)
     lock = disk.lock(LOCK_FILE)
     try:
         store = await RaftStore.open(disk, new_id=os.urandom(16))

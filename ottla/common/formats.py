@@ -9,10 +9,6 @@ from bisect import bisect_right
 
 from ottla.errors import ErrorCode, OttlaError
 
-ACTIVE_INDEX_LEVEL = 7
-"""The first level at which a log's checkpoint has the indexes of its active segment, and recent producer snapshots."""
-CURSOR_KEYS_LEVEL = 7
-"""The first level at which a cursor says which keys its read had, and whether it began with `tail`."""
 LEVEL_8 = 8
 """The first level at which no node is older than 0.6.0. Everything that 0.5.0 cannot read or do waits for it."""
 
@@ -46,7 +42,7 @@ def unknown_format(label: str, what: str) -> UnknownFormatError:
     return UnknownFormatError(f"{label} has {what}, which this release of Ottla does not know: run a newer release")
 
 
-LOG_CHECKPOINT = Format("log checkpoint", (1, ACTIVE_INDEX_LEVEL))
+LOG_CHECKPOINT = Format("log checkpoint", (1, 1))
 PRODUCER_STATE = Format("producer state", (1, 1))
 HIGH_WATERMARKS = Format("high watermark file")
 APPLIED_METADATA = Format("metadata position file")
@@ -54,7 +50,7 @@ REPLICATION = Format("replication protocol")
 DELAYED_RECORD = Format("delayed record")
 MANIFEST = Format("manifest")
 RESTORE_POINT = Format("restore point")
-CURSOR = Format("cursor", (1, CURSOR_KEYS_LEVEL, LEVEL_8))
+CURSOR = Format("cursor", (1, 1, LEVEL_8))
 
 # A node writes these before it knows the level, so they keep their version and only get optional fields.
 IDENTITY_FILE = Format("identity file")

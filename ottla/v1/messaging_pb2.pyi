@@ -402,9 +402,7 @@ class ReadRequest(_message.Message):
 
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """Like key, for several: only records with one of these keys. A call has at most ten keys in all its fields together.
-        More than one needs metadata level 7.
-        """
+        """Like key, for several: only records with one of these keys. A call has at most ten keys in all its fields together."""
 
     @_builtins.property
     def key_texts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -941,11 +939,10 @@ class PullRequest(_message.Message):
     """After this many deliveries without an ack, a record that this call leases goes to GROUP.dead-letters. 0: never.
     A missed deadline counts like the end of a stream in Subscription: only a record that was leased alone is given up,
     and a record whose `delivery` reaches the limit that way is leased alone. Calls may have different limits.
-    Needs metadata level 7.
     """
     start: Global___StartPosition.ValueType
     """Applies only to partitions for which the group has no committed offset. If calls differ, the most recent one
-    decides when the group gets such a partition. Needs metadata level 7.
+    decides when the group gets such a partition.
     """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:

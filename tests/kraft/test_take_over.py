@@ -57,6 +57,7 @@ async def test_the_previous_controller_is_suspected() -> None:
         UUID(int=1),
         in_use=lambda _: frozenset(),
         compare_logs=nobody,
+        outlast_older_nodes=nobody,
     )
     for term, leader_id in enumerate((2, None, 3, 3, None, 1)):
         role = Role.LEADER if leader_id == 1 else Role.FOLLOWER

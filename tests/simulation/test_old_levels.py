@@ -1,20 +1,22 @@
-"""Data directories and clusters below the lowest supported metadata level are refused, but their history replays."""
+"""A cluster below the lowest metadata level is raised, but only when no older release runs any more."""
 
+import asyncio
 from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
-from ottla.cluster.membership.old_levels import refuse_old_directory
+from ottla.cluster.membership import cluster_joiner
+from ottla.cluster.membership.join_decision import NodeIntroduction
+from ottla.cluster.membership.old_levels import find_old_directory, opening_obstacle
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata import records
-from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
-from ottla.kraft.metadata.requests import UpdateMetadataLevel
 from ottla.kraft.metadata_cache import MetadataCache
+from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.membership import Member, Membership
 from ottla.kraft.raft.messages import Entry, EntryKind, HardState
 from ottla.kraft.raft.ready import Persist
@@ -22,46 +24,126 @@ from ottla.kraft.snapshot_file import describe
 from ottla.kraft.store import FOLDER, RaftStore
 from ottla.simulator.cluster import SimCluster, until
 from ottla.simulator.disk import SimDisk
-from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
-OLD, SUPPORTED = records.MIN_METADATA_LEVEL - 1, records.MIN_METADATA_LEVEL
+OLD, SUPPORTED = 5, records.MIN_METADATA_LEVEL
 LIMIT_S = 60.0
 
 
+class OldCluster(SimCluster):
+    """Nodes in `older` register and introduce themselves as a release that supports only OLD, and never raise it."""
+
+    def __init__(self, nodes: int) -> None:
+        super().__init__(1, nodes, initial_metadata_level=OLD)
+        self.older = set(self.ids)
+        self.on_opened.add(self._choose_release)
+
+    def _choose_release(self, broker: Broker) -> None:
+        if broker.node_id in self.older:
+            registration = replace(broker.incarnation.registration(), min_metadata_level=1, max_metadata_level=OLD)
+            introduction = broker.joiner.introduction
+            broker.incarnation.registration = lambda: registration
+            broker.joiner.introduction = lambda: replace(introduction(), min_metadata_level=1)
+            broker.controller.__class__ = type("OlderController", (QuorumController,), {"_has_old_level": False})
+
+    async def upgrade(self, *node_ids: int) -> None:
+        await self.kill(*node_ids)
+        self.older -= set(node_ids)
+        for node_id in node_ids:
+            self.node(node_id).start()
+
+    def levels(self) -> set[int]:
+        return {broker.image.metadata_level for broker in self.brokers()}
+
+    async def until_serving(self, *node_ids: int) -> None:
+        await until(lambda: all(self.node(node_id).serves for node_id in node_ids), LIMIT_S, "the nodes serve")
+
+
 @asynccontextmanager
-async def _old_cluster() -> AsyncIterator[tuple[SimCluster, Broker]]:
-    """Node 1 runs an earlier release at an old level. Node 2 is empty, and has not started yet."""
-    cluster = SimCluster(1, 2, initial_metadata_level=OLD)
-    first = cluster.node(1)
-    first.voters = (1,)
+async def old_cluster() -> AsyncIterator[OldCluster]:
+    cluster = OldCluster(3)
     try:
-        with patch.object(records, "MIN_METADATA_LEVEL", 1):
-            first.start()
-            await until(lambda: first.serves, LIMIT_S, "the first node serves")
-        (broker,) = cluster.brokers()
-        introduction = msgspec.structs.replace(broker.joiner.introduction(), min_metadata_level=1)
-        with patch.object(broker.joiner, "introduction", lambda: introduction):
-            yield cluster, broker
+        with patch.object(cluster_joiner, "older_nodes_obstacle", lambda _: ""):
+            await cluster.found()
+        await cluster.until_serving(1, 2, 3)
+        assert cluster.levels() == {OLD}
+        yield cluster
     finally:
         await cluster.stop()
 
 
-async def test_a_new_node_is_refused_by_an_old_cluster_and_joins_once_the_level_is_raised() -> None:
-    async with _old_cluster() as (cluster, first):
-        new, end = cluster.node(2), first.driver.node.last_index
-        new.start()
-        await until(lambda: not new.alive, LIMIT_S, "the refusal")
-        assert f"the cluster is at metadata level {OLD}" in new.take_outcome()
-        assert first.driver.node.last_index == end
+async def test_a_stopped_cluster_raises_itself_and_a_node_that_was_down_follows() -> None:
+    async with old_cluster() as cluster:
+        await cluster.kill(3)
+        await cluster.upgrade(1, 2)
+        await cluster.until_serving(1, 2)
+        assert cluster.levels() == {SUPPORTED}
+        await cluster.upgrade(3)
+        await cluster.until_serving(3)
 
-        await first.admin.change(ANYBODY, UpdateMetadataLevel(level=SUPPORTED), LIMIT_S)
-        new.start()
-        await until(lambda: new.serves and cluster.is_whole(), LIMIT_S, "the new node serves")
-        await new.cut_power()
-        new.start()
-        await until(lambda: new.serves, LIMIT_S, "the new node serves again")
+
+async def test_the_level_stays_while_an_older_node_answers() -> None:
+    async with old_cluster() as cluster:
+        # Node 3 answers, but cannot be elected.
+        cluster.node(3).broker.driver.receive = lambda _: None
+        await cluster.upgrade(1, 2)
+        await asyncio.sleep(20)
+        assert any(broker.controller.elected for broker in cluster.brokers() if broker.node_id != 3)
+        assert cluster.levels() == {OLD}
+        await cluster.kill(3)
+        await cluster.until_serving(1, 2)
+        assert cluster.levels() == {SUPPORTED}
+
+
+async def test_an_older_node_that_was_paused_during_the_raise_is_refused() -> None:
+    async with old_cluster() as cluster:
+        paused = cluster.node(3)
+        cluster.pause(3)
+        await cluster.upgrade(1, 2)
+        await cluster.until_serving(1, 2)
+        # A real one stops when its next registration is refused.
+        paused.broker.lease.register_broker = registers = AsyncMock(side_effect=asyncio.Event().wait)
+        cluster.resume(3)
+        await until(lambda: registers.called, LIMIT_S, "the refusal of its heartbeat")
+        assert not paused.broker.lease.holds
+        assert cluster.node(1).broker.image.brokers[3].fenced
+        await cluster.upgrade(3)
+        await cluster.until_serving(3)
+
+
+async def test_a_new_node_does_not_join_nodes_of_an_older_release() -> None:
+    async with old_cluster() as cluster:
+        await cluster.node(3).lose_folder()
+        members = cluster.node(1).broker.driver.node.membership
+        await cluster.upgrade(3)
+        await asyncio.sleep(20)
+        assert "a release before 0.5.0" in cluster.node(3).broker.controller_location.waits_for
+        assert cluster.node(1).broker.driver.node.membership == members
+        await cluster.upgrade(1, 2)
+        await cluster.until_serving(1, 2, 3)
+
+
+def introduction(min_level: int, leader_id: int = -1) -> NodeIntroduction:
+    return NodeIntroduction(0, b"", "", False, (), leader_id, min_metadata_level=min_level)
+
+
+@pytest.mark.parametrize(
+    ("voters", "answers", "obstacle"),
+    [
+        ([1], {}, ""),
+        ([1, 2, 3], {}, "start nodes 2 and 3"),
+        ([1, 2], {}, "start node 2"),
+        ([1, 2, 3], {2: introduction(7)}, ""),
+        ([1, 2, 3], {2: introduction(6)}, ""),
+        ([1, 2, 3], {4: introduction(7)}, "start nodes 2 and 3"),
+        ([1, 2, 3], {4: introduction(7, leader_id=4)}, ""),
+        ([1, 2, 3], {2: introduction(7), 3: introduction(1)}, "node 3 runs a release before 0.5.0"),
+    ],
+)
+def test_an_old_directory_is_opened_only_when_the_raise_is_possible(voters, answers, obstacle) -> None:
+    found = opening_obstacle(1, voters, answers)
+    assert obstacle in found if obstacle else not found
 
 
 def _history() -> list[Entry]:
@@ -78,7 +160,7 @@ def _history() -> list[Entry]:
 
 @pytest.mark.parametrize("directory_id", [b"founder", b"later"])
 @pytest.mark.parametrize(("end", "snapshot_at"), [(end, at) for end in range(1, 5) for at in range(end + 1)])
-async def test_only_a_member_whose_log_ends_at_an_old_level_is_refused(
+async def test_only_a_member_whose_log_ends_at_an_old_level_waits(
     directory_id: bytes, end: int, snapshot_at: int
 ) -> None:
     disk, entries = SimDisk(Random(1)), _history()[:end]
@@ -94,8 +176,5 @@ async def test_only_a_member_whose_log_ends_at_an_old_level_is_refused(
     (segment,) = (name for name in disk.list(FOLDER) if name.endswith(".log"))
     disk.open(f"{FOLDER}/{segment}").append(b"a torn write")
 
-    if (directory_id, end) == (b"founder", 2):
-        with pytest.raises(UnsupportedMetadataLevelError, match=f"the data directory is at metadata level {OLD}"):
-            refuse_old_directory(disk)
-    else:
-        refuse_old_directory(disk)
+    found = find_old_directory(disk)
+    assert (found and found.level) == (OLD if (directory_id, end) == (b"founder", 2) else None)

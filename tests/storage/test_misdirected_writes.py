@@ -8,7 +8,6 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.records.batch import CRC_AT
 from ottla.simulator.disk import SimDisk
 from ottla.storage import log_checkpoint
@@ -33,6 +32,7 @@ pytestmark = pytest.mark.virtual_time
 VALUE = b"o" * 900
 SIZE = len(batch(VALUE))
 CONFIG = LogConfig(index_interval_bytes=5 * SIZE)
+READS_ALL_AT_START = replace(CONFIG, resumes_at_checkpoint=False)
 
 
 async def log_of(count: int, value: bytes = VALUE) -> PartitionLog:
@@ -294,6 +294,7 @@ async def stop_and_start(log: PartitionLog, *, clean: bool) -> PartitionLog:
 @pytest.mark.parametrize("write", [(7, 33), (7, 8), (48, 49)])
 async def test_a_start_does_not_adopt_a_write_into_the_newest_segment(write: tuple[int, int], clean: bool) -> None:
     intact, log = await log_of(50), await log_of(50)
+    log.reconfigure(READS_ALL_AT_START)
     await log.checkpoint()
     await overwrite(log, *write)
     for _ in range(2):
@@ -306,6 +307,7 @@ async def test_a_start_does_not_adopt_a_write_into_the_newest_segment(write: tup
 
 async def test_a_log_whose_newest_batches_were_replaced_keeps_its_end_and_accepts_more() -> None:
     intact, log = await log_of(33), await log_of(20)
+    log.reconfigure(READS_ALL_AT_START)
     batches = [data for _, _, data in batches_of(intact)]
     await log.checkpoint()
     log.append_as_follower(b"".join(batches[20:30]))
@@ -486,7 +488,6 @@ async def test_batches_that_follow_those_without_checksums_have_sums() -> None:
 async def test_stale_sums_and_indexes_cause_no_alarm(seed: int) -> None:
     """All batches have the same size, so that new ones take the positions of those that were truncated or lost."""
     rng, config = random.Random(seed), LogConfig(index_interval_bytes=3 * SIZE, segment_bytes=20 * SIZE)
-    config = replace(config, metadata_level=rng.choice((ACTIVE_INDEX_LEVEL - 1, ACTIVE_INDEX_LEVEL)))
     log, synced = PartitionLog.create(SimDisk(rng), "t-0", config, now_ms=NOW_MS), 0
     await flush(log)
     for _ in range(60):

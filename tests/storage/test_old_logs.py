@@ -6,12 +6,11 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.errors import OttlaError
 from ottla.records.batch import BatchHeader, parse_header
 from ottla.records.buffer import Buffer
 from ottla.simulator.disk import SimDisk
-from ottla.storage import checkpoint, log_checkpoint, segment_check
+from ottla.storage import log_checkpoint, segment_check
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import rewind_producers
 from ottla.storage.partition_log import PartitionLog
@@ -26,7 +25,7 @@ from tests.support.transactional_logs import end, write
 
 pytestmark = pytest.mark.virtual_time
 
-CONFIG = LogConfig(index_interval_bytes=1000, metadata_level=ACTIVE_INDEX_LEVEL)
+CONFIG = LogConfig(index_interval_bytes=1000)
 OLD = 3000
 """The batches of an old log."""
 FEW = 2 * INTERVAL
@@ -214,9 +213,9 @@ async def test_each_start_finds_the_replaced_batches_that_the_first_has_found() 
         await log.checkpoint()
 
 
-async def test_a_log_without_a_metadata_level_is_checked_from_its_start() -> None:
+async def test_a_log_that_does_not_resume_at_its_checkpoint_is_checked_from_its_start() -> None:
     """The metadata log is such a log."""
-    config = replace(CONFIG, metadata_level=0)
+    config = replace(CONFIG, resumes_at_checkpoint=False)
     log = log_of(200, config)
     await log.checkpoint()
     disk_of(log).flip_bit(log.segments[0].path, SIZE - 1)
@@ -269,23 +268,6 @@ async def test_a_checkpoint_adds_to_the_index_and_an_idle_log_writes_none() -> N
     state_of(log).roll(NOW_MS)
     await log.checkpoint()
     assert not log.disk.exists(index_path(log))
-
-
-async def test_the_new_format_begins_with_its_metadata_level(batches_read: BatchesRead) -> None:
-    log, path = log_of(OLD, replace(CONFIG, metadata_level=ACTIVE_INDEX_LEVEL - 1)), "t-0/log.checkpoint"
-    assert log.recovery_cost == 0
-    await log.checkpoint()
-    saved, file = log_checkpoint.load(log.disk, "t-0"), checkpoint.read(log.disk, path)
-    assert saved is not None
-    assert file is not None
-    assert (file[0], saved.indexes, saved.snapshots) == (1, {}, ())
-    assert disk_of(log).files().keys() == {path, log.segments[0].path}
-    log.reconfigure(CONFIG)
-    assert log.checkpoint_is_due(NOW_MS)
-    await log.checkpoint()
-    batches_read()
-    restart(log)
-    assert batches_read() < FEW
 
 
 @pytest.mark.parametrize("seed", seeds(8))

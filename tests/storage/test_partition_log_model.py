@@ -9,7 +9,6 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.records.batch import parse_header
 from ottla.simulator.disk import SimDisk
 from ottla.storage.append_times import AppendTimes
@@ -34,16 +33,13 @@ class LogMachine(RuleBasedStateMachine):
     a power failure the log has one of these states, possibly without its last batches.
     """
 
-    @initialize(
-        seed=st.integers(0, 2**32),
-        segment_bytes=st.sampled_from([150, 400, 10_000]),
-        level=st.sampled_from([ACTIVE_INDEX_LEVEL, ACTIVE_INDEX_LEVEL - 1]),
-    )
-    def start(self, seed: int, segment_bytes: int, level: int) -> None:
+    @initialize(seed=st.integers(0, 2**32), segment_bytes=st.sampled_from([150, 400, 10_000]), repairable=st.booleans())
+    def start(self, seed: int, segment_bytes: int, repairable: bool) -> None:
         """Create a log on an empty disk."""
         self.rng = random.Random(seed)
         self.disk = SimDisk(self.rng)
-        self.config = LogConfig(segment_bytes=segment_bytes, index_interval_bytes=100, metadata_level=level)
+        self.config = LogConfig(segment_bytes=segment_bytes, index_interval_bytes=100)
+        self.repairable = repairable
         self.loop = asyncio.new_event_loop()
         self.log = PartitionLog.create(self.disk, FOLDER, self.config, now_ms=NOW_MS)
         # Like LogDirectory, make the directory's name durable before the log contains anything.
@@ -233,8 +229,9 @@ class LogMachine(RuleBasedStateMachine):
 
     def reopen(self, *, clean: bool) -> None:
         """Open the log from the disk."""
-        repairable = self.config.metadata_level == ACTIVE_INDEX_LEVEL
-        self.log = PartitionLog.open(self.disk, FOLDER, self.config, clean=clean, now_ms=NOW_MS, repairable=repairable)
+        self.log = PartitionLog.open(
+            self.disk, FOLDER, self.config, clean=clean, now_ms=NOW_MS, repairable=self.repairable
+        )
         assert not self.log.is_damaged
         assert not self.log.lost_end
         assert self.durable_start <= self.log.local_start_offset <= self.log_start

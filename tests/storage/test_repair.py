@@ -6,6 +6,7 @@ import random
 from collections.abc import AsyncIterator, Callable
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.errors import OttlaError
 from ottla.records.batch import HEADER_BYTES, iter_headers
@@ -391,6 +392,8 @@ async def test_a_follower_truncates_within_damage_and_keeps_the_offsets_before()
 async def test_a_start_finds_damage_in_a_trusted_segment_that_it_has_to_replay() -> None:
     """After a truncation below the checkpoint, the producer states are rebuilt from older segments."""
     intact, log = await plain_log(12), await plain_log()
+    log.reconfigure(replace(CONFIG, resumes_at_checkpoint=False))
+    await log.checkpoint()
     log.truncate_to(12)
     await flush(log)
     disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)

@@ -4,9 +4,7 @@ import random
 from typing import NamedTuple
 
 import pytest
-from msgspec.structs import replace
 
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.records.batch import iter_headers
 from ottla.records.errors import InvalidRecordError
 from ottla.records.stream import end_offset
@@ -44,7 +42,7 @@ class Entry(NamedTuple):
 class Model:
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
-        self.config = replace(CONFIG, metadata_level=self.rng.choice((ACTIVE_INDEX_LEVEL - 1, ACTIVE_INDEX_LEVEL)))
+        self.config = CONFIG
         self.log = new_log(self.config)
         self.entries: list[Entry] = []
         self.committed_end = 0

@@ -4,9 +4,8 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from ottla.cluster.messaging.consumers.log_continuity import DiscontinuityError, TopicRecreatedError
-from ottla.cluster.messaging.reading.cursor import FULL_COVERAGE, PARTITIONS_MAX, Coverage, Cursor
+from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX, Coverage, Cursor
 from ottla.cluster.services.offsets import OffsetQuery
-from ottla.common.formats import CURSOR_KEYS_LEVEL
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.kraft.metadata.image import TopicImage
@@ -39,19 +38,10 @@ class ReadOptions(NamedTuple):
     skips_deleted: bool
     stops_at_end: bool
 
-    def coverage(self, metadata_level: int) -> Coverage:
+    def coverage(self) -> Coverage:
         """Return what the cursors of this call are good for. Raises InvalidRequestError."""
         earlier = Coverage(began_with_tail=self.tail is not None) if self.cursor is None else self.cursor.coverage
-        coverage = earlier.narrowed_to(self.keys)
-        if metadata_level >= CURSOR_KEYS_LEVEL:
-            return coverage
-        if self.keys is not None and len(self.keys) > 1:
-            raise InvalidRequestError(
-                f"a Read of {len(self.keys)} keys needs metadata level {CURSOR_KEYS_LEVEL}, but the cluster has "
-                f"{metadata_level}: upgrade all nodes, and run `ottla cluster raise-level {CURSOR_KEYS_LEVEL}`"
-            )
-        # The client may continue at a node that reads only version 1.
-        return FULL_COVERAGE
+        return earlier.narrowed_to(self.keys)
 
     def cursor_age_ms(self, now_ms: int | None) -> int:
         """Return the age that leaders check at the start. A cursor without a time may be of any age."""

@@ -90,7 +90,7 @@ class ReadService:
         if topic is None:
             name = options.topic[:250]
             raise UnknownTopicError(f"there is no topic {name!r}: `ottla topics create {name}` creates it")
-        coverage = options.coverage(image.metadata_level)
+        coverage = options.coverage()
         selection, leaders = options.selection(topic), self._node.leaders
         # The client may continue at a node that cannot read a cursor with a time.
         began_ms = self._node.clock.wall_ms() if image.metadata_level >= LEVEL_8 else None

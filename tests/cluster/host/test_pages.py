@@ -13,14 +13,13 @@ from ottla.cluster.node.metrics_pages import MetricsPage
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, MetricKind, Sample, labels, single_series
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.simulator.loop import simulate
 
 
 class _Node:
     def __init__(self, node_id: int, host: Any) -> None:
         self.health = {"ready": True, "started": True, "reason": ""}
-        self.rpc = PeerRpc(node_id, host, host, lambda *_: (), lambda: LATEST_METADATA_LEVEL)
+        self.rpc = PeerRpc(node_id, host, host, lambda *_: ())
         metrics = MetricsPage(self, labels(node=node_id))
         own: dict[str, HttpPage] = {"/readyz": self, "/startupz": self, "/metrics": metrics, "/public_metrics": metrics}
         self.pages = host_pages(self.rpc, [1, 102, 103], own)

@@ -10,7 +10,6 @@ from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.kraft.raft.membership import ChangeKind, Member, MembershipChange
 from ottla.simulator.loop import simulate
 from tests.support.clocks import LoopSetClock
@@ -47,9 +46,7 @@ def remove(
         nobody: Any = None
         driver: Any = SimpleNamespace(node=Driver().status())
         locator = ControllerLocator(driver, nobody)
-        handler = QuorumService(
-            Driver(), nobody, PeerRpc(1, nobody, nobody, lambda *_: (), lambda: LATEST_METADATA_LEVEL), locator, clock
-        )
+        handler = QuorumService(Driver(), nobody, PeerRpc(1, nobody, nobody, lambda *_: ()), locator, clock)
         await handler.remove(node)
 
     simulate(run())

@@ -30,7 +30,6 @@ from ottla.cluster.peers.rpc import RELAY, RpcMethod
 from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
 from ottla.cluster.services.producer_transaction import VERIFY
 from ottla.cluster.settings.memory_shares import divide_memory
-from ottla.kraft.metadata.records import RECORDS_CLASS_LEVEL
 from ottla.local.ports import free_base_port
 from tests.support.timeouts import LIMIT_S
 
@@ -208,12 +207,9 @@ async def test_a_peers_unanswered_requests_take_at_most_a_share_of_the_memory(
 
 
 @pytest.mark.parametrize("method", [PUBLISH, PUBLISH_CONDITIONAL, STORE_DELAYED], ids=lambda method: method.name)
-@pytest.mark.parametrize(
-    ("level", "is_relayed"),
-    [(RECORDS_CLASS_LEVEL - 1, False), (RECORDS_CLASS_LEVEL, False), (RECORDS_CLASS_LEVEL, True)],
-)
+@pytest.mark.parametrize("is_relayed", [False, True])
 async def test_requests_with_records_do_not_hold_up_other_requests(
-    method: RpcMethod[Any, Any], level: int, is_relayed: bool
+    method: RpcMethod[Any, Any], is_relayed: bool
 ) -> None:
     """A leader appends a transaction's records once the coordinator has verified it. Two nodes that had reached their
     limits with each other's records used to wait for each other until their clients gave up.
@@ -229,7 +225,7 @@ async def test_requests_with_records_do_not_hold_up_other_requests(
 
     async with two_nodes(Leader(), 256 << 20) as (here, peer), asyncio.TaskGroup() as tasks:
         name = RELAY.name if is_relayed else method.name
-        tasks.create_task(here.call(peer, name, bytes(8 << 20), LIMIT_S, method.traffic.at_level(level)))
+        tasks.create_task(here.call(peer, name, bytes(8 << 20), LIMIT_S, method.traffic))
         await at_limit.wait()
         assert await here.call(peer, VERIFY.name, b"", LIMIT_S, VERIFY.traffic) == b"VerifyTransaction"
         verified.set()
@@ -310,16 +306,3 @@ def test_an_error_of_the_streams_user_is_not_taken_for_a_blocked_port() -> None:
             assert service.kinds["Later"] is TcpStream
 
     asyncio.run(run())
-
-
-@pytest.mark.parametrize(
-    ("level", "expected"),
-    [
-        (RECORDS_CLASS_LEVEL - 1, ["Clients", "Clients", "Control"]),
-        (RECORDS_CLASS_LEVEL, ["Clients", "Control", "Records"]),
-    ],
-)
-async def test_the_standby_streams_are_those_of_the_metadata_level(level: int, expected: list[str]) -> None:
-    async with two_nodes(Echo()) as (here, peer):
-        await here.connect_standby(peer, level)
-        assert sorted(traffic.value for _, traffic, _ in here._request_streams) == expected

@@ -11,7 +11,6 @@ from ottla.cluster.peers.network import Peer, PeerGoneError, PeerRefusedError, T
 from ottla.cluster.peers.routes import MAX_RELAYS
 from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, RECORDS_CLASS_LEVEL
 from ottla.simulator.loop import simulate
 
 METHOD = "Half"
@@ -47,7 +46,7 @@ class Wires:
 
 def direct_rpc(node_id: int, network: Any) -> PeerRpc:
     """Return the RPCs of a node that needs no relay."""
-    return PeerRpc(node_id, network, network, lambda *_: (), lambda: LATEST_METADATA_LEVEL)
+    return PeerRpc(node_id, network, network, lambda *_: ())
 
 
 @pytest.fixture
@@ -99,16 +98,6 @@ def test_a_relayed_request_keeps_its_traffic_class_and_has_a_hop_limit(wires: Wi
     assert wires.hops == [(node_id, traffic) for node_id in range(1, target)]
     with pytest.raises(PeerGoneError, match="node 1 could not relay"):
         simulate(sender.endpoints[METHOD].call(target, 6, 1.0))
-
-
-@pytest.mark.parametrize("route", [(), (2,)])
-def test_a_node_of_an_older_release_never_sees_the_class_of_records(wires: Wires, route: tuple[int, ...]) -> None:
-    network: Any = wires
-    for node_id in (1, 2, 3):
-        wires.nodes[node_id] = PeerRpc(node_id, network, network, lambda *_: route, lambda: RECORDS_CLASS_LEVEL - 1)
-        wires.nodes[node_id].register(RpcMethod(METHOD, int, int, TrafficClass.RECORDS), Halving())
-    assert simulate(wires.nodes[1].endpoints[METHOD].call(3, 6, 1.0)) == 3
-    assert wires.hops == [(node_id, TrafficClass.CLIENTS) for node_id in (*route, 3)]
 
 
 def test_an_invalid_request_is_refused(endpoint: RpcEndpoint[int, int]) -> None:

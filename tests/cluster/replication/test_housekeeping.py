@@ -13,7 +13,6 @@ from ottla.cluster.replication.checkpoint_choice import CHECKPOINTS_PER_ROUND_MA
 from ottla.cluster.replication.housekeeping import CHECKPOINT_ROUND_S, Housekeeping
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.settings.dynamic_config import DynamicConfig
-from ottla.common.formats import ACTIVE_INDEX_LEVEL
 from ottla.kraft.metadata.effective_config import REQUIRED_SETTINGS
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
@@ -261,8 +260,6 @@ async def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -
 @pytest.mark.virtual_time
 async def test_the_work_of_a_start_is_bounded_across_all_partitions(busy_logs: int) -> None:
     partitions, is_clock_compared = [replica(1, index) for index in range(busy_logs)], False
-    for partition in partitions:
-        partition.log.reconfigure(LogConfig(metadata_level=ACTIVE_INDEX_LEVEL))
     harness, _ = keeper(*partitions)
     running = asyncio.get_running_loop().create_task(harness.run_checkpoints(100, lambda: is_clock_compared))
     await asyncio.sleep(CHECKPOINT_ROUND_S / 2)

@@ -15,7 +15,7 @@ import pytest
 
 import ottla
 from ottla.client.records import TopicPartition
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
 from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2, messaging_pb2, messaging_pb2_grpc
 from tests.integration.conftest import running
@@ -105,7 +105,7 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: 
             assert (found_offset.offset, found_offset.metadata) == (contents.COMMITTED, contents.METADATA)
 
     asyncio.run(check())
-    level = LATEST_METADATA_LEVEL if source.is_backup else contents.METADATA_LEVELS[source.release]
+    level = LATEST_METADATA_LEVEL if source.is_backup else MIN_METADATA_LEVEL
     assert f"metadata level {level}" in command(recorded, "cluster describe")
     assert "stock" in command(recorded, "groups list")
     command(recorded, "cluster check --wait 60s")

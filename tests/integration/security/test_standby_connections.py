@@ -23,8 +23,8 @@ def test_handshakes_and_logins_happen_before_a_failover(monkeypatch: pytest.Monk
             knowing_anna.add(node)
         return login
 
-    async def connect(node: NodeNetwork, peer: Peer, metadata_level: int) -> None:
-        await connect_standby(node, peer, metadata_level)
+    async def connect(node: NodeNetwork, peer: Peer) -> None:
+        await connect_standby(node, peer)
         streams = [node._request_stream(peer, traffic) for traffic in TrafficClass]
         if all(stream._task for stream in streams):
             connected.add((node, peer.node_id))

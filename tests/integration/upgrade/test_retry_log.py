@@ -1,4 +1,4 @@
-"""After a rollback, an app of an earlier release continues with the retry log of this version."""
+"""After a rollback, an app of the previous release continues with the retry log of this version."""
 
 import pickle
 import subprocess
@@ -9,7 +9,9 @@ import pytest
 
 from ottla.retries.core.policy import Failure, Retry
 from tests.ottla.retries.partitions import Process
-from tests.support.releases import RELEASES, install_release
+from tests.support.releases import Program, old
+
+__all__ = ["old"]
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -24,9 +26,7 @@ print([(record.key, record.tries.calls, record.tries.counted) for record in stat
 """
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_an_earlier_release_counts_the_same_attempts(release: str, tmp_path: Path) -> None:
-    old = install_release(release, tmp_path)
+def test_the_previous_release_counts_the_same_attempts(old: Program, tmp_path: Path) -> None:
     failures = {b"bad": Failure(), b"large": Failure(store_outage=True)}
     process = Process(Retry(3, "1m"), [list(failures)], lambda key, _: failures.get(key))
     process.run(570_000)

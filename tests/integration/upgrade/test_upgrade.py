@@ -7,7 +7,7 @@ import asyncio
 import hashlib
 import os
 import random
-import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -19,14 +19,15 @@ from typing import Any
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 
-from ottla import Admin, sync
+from ottla import Admin
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.records.stream import decode_batches
+from tests.integration.groups_lab import until
 from tests.integration.operations.commands import ottla as command
 from tests.integration.upgrade.load import PARTITIONS
-from tests.support.releases import FOLDER, RELEASES, Program, install_release, old
+from tests.support.releases import FOLDER, Program, install_release, old
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
@@ -56,11 +57,15 @@ class MixedNodes:
                 stderr=log,
             )
 
-    def replace(self, node_id: int, program: Program, *, crashes: bool = False) -> None:
-        """Stop or kill a node, start it with a program, and wait until the cluster is healthy."""
+    def end(self, node_id: int, *, crashes: bool = False) -> None:
+        """Stop or kill a node."""
         process = self.processes[node_id]
         (process.kill if crashes else process.terminate)()
         assert process.wait(LIMIT_S) == (-9 if crashes else 0)
+
+    def replace(self, node_id: int, program: Program, *, crashes: bool = False) -> None:
+        """Stop or kill a node, start it with a program, and wait until the cluster is healthy."""
+        self.end(node_id, crashes=crashes)
         self.start(node_id, program)
         self.wait_until_healthy()
 
@@ -78,8 +83,8 @@ class MixedNodes:
 
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[MixedNodes]:
-    """The nodes of a new cluster with the oldest metadata level."""
-    settings = {"initial.metadata.level": str(MIN_METADATA_LEVEL), "safe.stop.timeout.ms": "60000"}
+    """The nodes of a new cluster."""
+    settings = {"safe.stop.timeout.ms": "60000"}
     base_port = free_base_port(3, random.Random())
     nodes = MixedNodes(LocalCluster.init(tmp_path / "cluster", base_port=base_port, settings=settings))
     yield nodes
@@ -113,11 +118,13 @@ def _transact(cluster: LocalCluster) -> None:
         assert [message.value() for message in consumer.consume(1, LIMIT_S)] == [b"committed"]
 
 
-def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nodes: MixedNodes) -> None:
+@pytest.mark.parametrize("level", [6, 7])
+def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nodes: MixedNodes, level: int) -> None:
     cluster, programs, sent = nodes.cluster, {"old-sdk": old, "new-sdk": CURRENT}, dict[str, int]()
     for node_id in (1, 2, 3):
-        nodes.start(node_id, old)
+        nodes.start(node_id, old | {"OTTLA_INITIAL_METADATA_LEVEL": str(level)})
     nodes.wait_until_healthy()
+    assert f"metadata level {level}" in command(cluster, "cluster describe")
     asyncio.run(_create_topics(cluster.bootstrap, "transactions", *programs))
     with ExitStack() as stack:
         loads = {}
@@ -130,6 +137,7 @@ def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nod
         for first, program, previous in ((1, CURRENT, old), (2, old, CURRENT), (3, CURRENT, old)):
             second, third = sorted({1, 2, 3} - {first})
             nodes.replace(first, program)
+            assert f"metadata level {MIN_METADATA_LEVEL}" in command(cluster, "cluster describe")
             nodes.replace(third, previous, crashes=True)
             nodes.replace(second, program, crashes=True)
             nodes.replace(third, program)
@@ -152,42 +160,42 @@ def _files(folder: Path) -> dict[Path, bytes | None]:
     return {path: path.read_bytes() if path.is_file() else None for path in folder.rglob("*")}
 
 
-def test_an_old_level_is_refused_without_a_change_until_0_4_0_has_raised_it(nodes: MixedNodes, tmp_path: Path) -> None:
-    cluster, old = nodes.cluster, install_release("0.4.0", tmp_path)
-    third = cluster.node(3)
-    directory = third.folder / "node3"
-
-    def refusal(line: str) -> str:
-        words = [sys.executable, "-m", "ottla", *line.split(), "--config", str(third.config)]
-        done = subprocess.run(words, env=CURRENT, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-        assert done.returncode == 1
-        error = " ".join(done.stderr.split())
-        assert f"run Ottla 0.4.0 (commit {RELEASES['0.4.0']})" in error
-        assert "`ottla cluster raise-level 6`" in error
-        return error
-
-    def members() -> tuple[list[int], list[tuple[int, bool]]]:
-        with sync.Admin(cluster.node(1).grpc) as admin:
-            brokers, replicas = admin.describe_cluster().brokers, admin.describe_quorum().replicas
-        return [broker.node_id for broker in brokers], [(replica.node_id, replica.voter) for replica in replicas]
-
+async def test_an_older_cluster_is_raised_only_after_its_nodes_have_stopped(nodes: MixedNodes, tmp_path: Path) -> None:
+    cluster, older = nodes.cluster, install_release("0.4.0", tmp_path)
+    first = cluster.node(1)
     for node_id in (1, 2, 3):
-        nodes.start(node_id, old | {"OTTLA_INITIAL_METADATA_LEVEL": "5"})
-    nodes.wait_until_healthy()
-    nodes.processes[3].terminate()
-    nodes.processes[3].wait(LIMIT_S)
+        nodes.start(node_id, older)
+    await asyncio.to_thread(nodes.wait_until_healthy)
+    await _create_topics(cluster.bootstrap, "orders")
+    await asyncio.to_thread(command, cluster, "produce orders before")
 
-    files = _files(directory)
-    for line in ("server", "server --nodes auto", "server --nodes 2", "quorum recover --yes"):
-        assert "the data directory is at metadata level 5" in refusal(line)
-        assert _files(directory) == files, line
+    # Beside older nodes, it waits and changes nothing, so the older release can continue.
+    nodes.end(1)
+    files = _files(first.folder / "node1")
+    nodes.start(1, CURRENT)
+    await until(lambda: "nodes 2 and 3 run a release before 0.5.0" in first.log.read_text("utf-8"), "the reason")
+    nodes.end(1)
+    assert _files(first.folder / "node1") == files
+    nodes.start(1, older)
+    await asyncio.to_thread(nodes.wait_until_healthy)
 
-    # If it asked to join, a node with an empty disk would at once lose its place among the voters.
-    before = members()
-    shutil.rmtree(directory)
-    assert "the cluster is at metadata level 5" in refusal("server")
-    assert members() == before
-
-    command(cluster, "cluster raise-level 6")
+    # A node that is only paused does not answer, and is refused when it resumes.
+    nodes.processes[3].send_signal(signal.SIGSTOP)
+    try:
+        for node_id in (1, 2):
+            nodes.end(node_id, crashes=True)
+        files = _files(first.folder / "node1")
+        nodes.start(1, CURRENT)
+        await until(lambda: "a majority of the voters must run" in first.log.read_text("utf-8"), "the reason")
+        assert _files(first.folder / "node1") == files
+        nodes.start(2, CURRENT)
+        await until(lambda: any("level raised" in cluster.node(n).log.read_text("utf-8") for n in (1, 2)), "the raise")
+        await asyncio.to_thread(command, cluster, "produce orders during")
+    finally:
+        nodes.processes[3].send_signal(signal.SIGCONT)
+    assert await asyncio.to_thread(nodes.processes[3].wait, LIMIT_S) == 1
+    assert "the cluster is at 7" in cluster.node(3).log.read_text("utf-8")
     nodes.start(3, CURRENT)
-    nodes.wait_until_healthy()
+    await asyncio.to_thread(nodes.wait_until_healthy)
+    read = await asyncio.to_thread(command, cluster, "consume orders --offset earliest --exit")
+    assert sorted(read.split()) == ["before", "during"]

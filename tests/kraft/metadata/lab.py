@@ -128,7 +128,7 @@ class Lab:
                 host=self.hosts.get(node_id, ""),
                 directory_id=directory_id or UUID(int=node_id),
                 clean_shutdown=clean_shutdown,
-                min_metadata_level=MIN_METADATA_LEVEL,
+                min_metadata_level=min(MIN_METADATA_LEVEL, self.image.metadata_level),
                 max_metadata_level=max_metadata_level,
                 lost_logs=lost_logs,
                 unreadable_logs=unreadable_logs,

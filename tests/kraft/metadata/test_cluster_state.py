@@ -23,7 +23,7 @@ from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.metadata.records import (
     CLUSTER,
     LATEST_METADATA_LEVEL,
-    SMALL_OFFSETS_SEGMENTS_LEVEL,
+    MIN_METADATA_LEVEL,
     ClusterId,
     FeatureLevel,
     ProducerIds,
@@ -98,11 +98,11 @@ def offsets_segment_bytes_after_raise(lab: Lab, level: int) -> int:
 
 
 def test_an_old_offsets_topic_gets_small_segments_once() -> None:
-    lab, large = Lab(level=SMALL_OFFSETS_SEGMENTS_LEVEL - 1), {"segment.bytes": str(100 << 20)}
+    lab, large = Lab(level=MIN_METADATA_LEVEL - 1), {"segment.bytes": str(100 << 20)}
     for topic in (OFFSETS_TOPIC, DELAYS_TOPIC):
         lab.create(topic, (1, 2, 3), configs=large)
-    assert offsets_segment_bytes_after_raise(lab, SMALL_OFFSETS_SEGMENTS_LEVEL - 1) == 100 << 20
-    assert offsets_segment_bytes_after_raise(lab, SMALL_OFFSETS_SEGMENTS_LEVEL) == 1 << 20
+    assert offsets_segment_bytes_after_raise(lab, MIN_METADATA_LEVEL - 1) == 100 << 20
+    assert offsets_segment_bytes_after_raise(lab, MIN_METADATA_LEVEL) == 1 << 20
     assert lab.image.config(topic_resource(DELAYS_TOPIC)) == large
     lab.configure(topic_resource(OFFSETS_TOPIC), large)
     assert offsets_segment_bytes_after_raise(lab, LATEST_METADATA_LEVEL) == 100 << 20
@@ -112,7 +112,7 @@ def test_an_old_offsets_topic_gets_small_segments_once() -> None:
     ("size", "static"), [(99 << 20, {}), (100 << 20, {"offsets.topic.segment.bytes": "104857600"})]
 )
 def test_the_offsets_topic_keeps_a_segment_size_that_was_chosen(size: int, static: dict[str, str]) -> None:
-    lab = Lab(static=static, level=SMALL_OFFSETS_SEGMENTS_LEVEL - 1)
+    lab = Lab(static=static, level=MIN_METADATA_LEVEL - 1)
     lab.create(OFFSETS_TOPIC, (1, 2, 3), configs={"segment.bytes": str(size)})
     assert offsets_segment_bytes_after_raise(lab, LATEST_METADATA_LEVEL) == size
 

@@ -28,11 +28,8 @@ def test_a_topic_name_that_no_client_could_create_is_refused_before_anything_is_
 
 
 @pytest.mark.parametrize("topic", ["", "orders"])
-@pytest.mark.parametrize(("source_level", "target_level", "original"), [(7, 7, 1), (6, 7, 0), (7, 6, 0)])
-def test_the_original_number_of_partitions_is_kept_from_level_7_on(
-    topic: str, source_level: int, target_level: int, original: int
-) -> None:
-    source, target = Lab(3, level=source_level), Lab(3, level=target_level)
+def test_the_original_number_of_partitions_is_kept(topic: str) -> None:
+    source, target = Lab(3), Lab(3)
     source.create("orders", (1, 2, 3))
     for count in (2, 3):
         source.call(CreatePartitions(topic="orders", total_count=count), Done)
@@ -41,4 +38,4 @@ def test_the_original_number_of_partitions_is_kept_from_level_7_on(
     request = RestoreMetadata(key="point", saved=snapshot.apply(0, 0), static={}, now_ms=1, topic=topic, new_name=topic)
     draft = Draft(target.image, random.Random(0), {}, 0)
     restore_metadata(draft, request, (1, 2, 3))
-    assert draft.delta.apply(0, 0).topics_by_name["orders"].original_partitions == original
+    assert draft.delta.apply(0, 0).topics_by_name["orders"].original_partitions == 1

@@ -81,16 +81,6 @@ async def test_after_growth_only_repeats_and_requests_with_a_partition_succeed(n
         assert await book(cluster, fresh, "ben", MOVES, node=node) == "offset 2"
 
 
-async def test_growth_below_level_7_counts_as_none() -> None:
-    async with running(initial_metadata_level=6) as cluster:
-        await grow(cluster, 3)
-        await cluster.admin.update_metadata_level(7)
-        cursor = await cursor_of(cluster)
-        assert await book(cluster, cursor, "anna", MOVES, partition=None) == "offset 0"
-        await grow(cluster, 4)
-        assert await book(cluster, cursor, "anna", MOVES, partition=None) == "offset 0"
-
-
 async def test_the_leader_refuses_for_a_node_that_has_missed_the_growth() -> None:
     async with running() as cluster:
         cursor, image = await cursor_of(cluster), cluster.broker(OTHER).admin.image

@@ -7,15 +7,14 @@ import pytest
 
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.records import MIN_METADATA_LEVEL
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, NewTopic
 from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
-from tests.simulation.messages.queues import GROUP, Queue, deliveries, job_queue, jobs
+from tests.simulation.messages.queues import GROUP, deliveries, job_queue, jobs
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
-from tests.support.small_cluster import SETTLE_S, small_cluster
+from tests.support.small_cluster import SETTLE_S
 
 pytestmark = pytest.mark.virtual_time
 
@@ -124,13 +123,3 @@ async def test_invalid_values_are_refused(option: str, message: str) -> None:
     async with job_queue() as queue:
         with pytest.raises(InvalidRequestError, match=message):
             await queue.pull(**{option: -1})
-
-
-async def test_the_options_are_refused_while_a_coordinator_might_ignore_them() -> None:
-    queue = Queue(await small_cluster(1, MIN_METADATA_LEVEL))
-    await queue.publish("job")
-    for option in ("max_deliveries", "start"):
-        with pytest.raises(InvalidRequestError, match=f"{option} .* level 6.* `ottla cluster raise-level 7`"):
-            await queue.pull(**{option: 2})
-    assert await queue.work() == ["job"]
-    await queue.cluster.stop()

@@ -279,13 +279,6 @@ async def test_the_keys_of_a_reader_of_their_partition_must_share_it() -> None:
         assert (await reader.end(1)).startswith(f"OUT_OF_RANGE: the key now belongs to {TOPIC}-1")
 
 
-async def test_below_level_7_a_read_has_one_key_and_the_cursors_of_the_previous_release() -> None:
-    async with running(initial_metadata_level=6) as cluster:
-        assert "`ottla cluster raise-level 7`" in await Reader(cluster, OTHER, key_texts=["a", "b"]).end()
-        plain = await snapshot(cluster, OTHER)
-        assert (await snapshot(cluster, OTHER, key_text="a", tail=1)).cursor == plain.cursor
-
-
 async def test_a_cursor_that_moves_without_records_is_sent_soon_but_at_most_ten_times_a_second() -> None:
     async with running() as cluster:
         reader, now_s = await Reader(cluster, OTHER, key_text="mine").catch_up(), asyncio.get_running_loop().time

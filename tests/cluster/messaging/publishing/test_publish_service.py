@@ -20,7 +20,6 @@ from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceSe
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.simulator.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.producers.request_ids import id_of
@@ -161,7 +160,7 @@ def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent()
 
     admin: Any = Admin()
     nobody: Any = None
-    peers = PeerRpc(1, nobody, nobody, lambda *_: (), lambda: LATEST_METADATA_LEVEL)
+    peers = PeerRpc(1, nobody, nobody, lambda *_: ())
     handler = PublishService(1, nobody, admin, peers, nobody, TopicSettings(1, {}))
     simulate(handler.check_size("t", bytes(1000)))
     assert admin.asked == 0

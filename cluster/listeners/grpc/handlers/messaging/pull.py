@@ -17,7 +17,6 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.records import PULL_OPTIONS_LEVEL
 from ottla.v1 import messaging_pb2 as pb
 
 DEFAULT_RECORDS, RECORDS_MAX = 1, 10_000
@@ -110,12 +109,6 @@ class GrpcPull:
         if request.start not in pb.StartPosition.values():
             raise InvalidRequestError(
                 f"unknown start {request.start}: use START_POSITION_EARLIEST or START_POSITION_LATEST"
-            )
-        name = "max_deliveries" if request.max_deliveries else "start" if request.start else ""
-        if name and (level := self._metadata_view.current_image().metadata_level) < PULL_OPTIONS_LEVEL:
-            raise InvalidRequestError(
-                f"Pull cannot use {name} at metadata level {level}, because older nodes would ignore it: omit it, or "
-                f"upgrade all nodes and run `ottla cluster raise-level {PULL_OPTIONS_LEVEL}`"
             )
 
     def undelivered(self, caller: Caller, request: pb.PullRequest, response: pb.PullResponse) -> None:
