@@ -197,7 +197,7 @@ class LeaderSession:
             return
         log_ = partition.log
         beyond = request.last_epoch < 0 and request.offset > log_.log_end_offset
-        if request.offset < log_.local_start_offset or beyond:
+        if _has_only_deleted_records(partition, request) or beyond:
             self._reply(request, partition, error=ErrorCode.OFFSET_OUT_OF_RANGE)
             return
         if request.offset < log_.purged_offset and request.purge_number != log_.purges:
@@ -467,6 +467,15 @@ def _read(partition: Partition, offset: int, max_bytes: int, reads: DiskReads) -
             f"delete the records before {read.next_offset}"
         )
     return read
+
+
+def _has_only_deleted_records(partition: Partition, request: Subscribe) -> bool:
+    """Return whether the follower must discard its log, and take the producer state at the start of ours.
+
+    That includes a log that ends exactly at our start. We cannot compare its last records, which may be uncommitted.
+    """
+    start = partition.log.local_start_offset
+    return request.offset <= start and request.local_start_offset < start
 
 
 def _divergence(partition: Partition, request: Subscribe, reads: DiskReads) -> tuple[int, int] | None:

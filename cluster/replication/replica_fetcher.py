@@ -14,8 +14,8 @@ partition is in one of four states:
 
 When the leader's log starts later, `_store_starts` makes that durable, and a ReplicaAck says so.
 
-A new leader epoch or a new stream makes a partition due again. A log that ends before the leader's start begins again
-there. A compacted log that cannot be continued safely is replaced by a new copy (`_copy_again`).
+A new leader epoch or a new stream makes a partition due again. A log with records only before the leader's start
+begins again there. A compacted log that cannot be continued safely is replaced by a new copy (`_copy_again`).
 
 This must never happen:
 

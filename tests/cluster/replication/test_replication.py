@@ -203,6 +203,51 @@ async def test_a_replica_knows_the_producers_of_records_that_are_deleted(deleted
         assert (again.base_offset, follower.log.log_end_offset) == (base, 9)
 
 
+@pytest.mark.parametrize("lost_epoch", [1, 3])
+@pytest.mark.parametrize("lost", [1, 2, 3])
+@pytest.mark.parametrize("deleted", [0, 1, 2, 3, 4])
+async def test_a_lost_tail_leaves_no_trace_wherever_the_leaders_log_starts(
+    deleted: int, lost: int, lost_epoch: int
+) -> None:
+    """The leader cannot compare what it has deleted. A follower that only hid its own records there would take their
+    producer's retries for duplicates, and serve the records after a crash.
+    """
+    leader, follower = replica(1), replica(2)
+    for each, node in ((leader, 1), (follower, 2)):
+        lead(each, 1, node_id=node)
+        append(each, b"same")
+    if lost_epoch > 1:
+        lead(follower, lost_epoch, node_id=2)
+    for sequence in range(lost):
+        uncommitted = batch(b"lost", producer_id=7, base_sequence=sequence)
+        follower.append_as_leader(uncommitted, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
+        flush(follower)
+    for epoch in (2, 4, 5):
+        lead(leader, epoch)
+        append(leader, b"new")
+    leader.log.advance_local_start(deleted)
+    pair = Pair([leader], [follower])
+    await pair.run(pair.equal)
+    assert follower.log.producer(7) is None
+    after_crash = PartitionLog.open(follower.log.disk, follower.log.folder, LogConfig(), clean=False, now_ms=NOW_MS)
+    assert b"lost" not in values_of(after_crash)
+
+
+@pytest.mark.parametrize("records", [0, 2])
+async def test_a_failover_leaves_an_empty_log_as_it_is(records: int) -> None:
+    leader, follower = replica(1), replica(2)
+    for each, node in ((leader, 1), (follower, 2)):
+        lead(each, 1, node_id=node, isr=(node,), min_isr=1)
+        for _ in range(records):
+            append(each, b"deleted")
+        each.advance_local_start(records)
+    lead(leader, 2)
+    append(leader, b"new")
+    is_unchanged, pair = follower.log.unchanged(), Pair([leader], [follower])
+    await pair.run(pair.equal)
+    assert is_unchanged()
+
+
 async def test_a_new_log_start_is_replicated_without_new_records() -> None:
     pair = Pair([replica(1)], [replica(2)])
     leader, follower = pair.leaders[0], pair.followers[0]
