@@ -13,6 +13,7 @@ from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue
 from ottla.cluster.groups.step import GroupStep
+from ottla.migrations.commits import with_repeated_offset
 from ottla.records.transactions import Marker
 
 OFFSETS_PER_STEP = 500
@@ -179,7 +180,10 @@ class CommittedOffsets:
                 for partition in (part := partitions[first : first + OFFSETS_PER_STEP]):
                     topic_id = topic_id_of(partition.topic)
                     if partition in unstable:
-                        if topic_id not in self._topic_ids(group, partition):
+                        # Offsets without an id belong to the present topic, unless that may be a new one.
+                        ids = self._topic_ids(group, partition)
+                        is_gone = topic_id not in ids if ids else topic_id is None or partition.topic in deleted
+                        if is_gone:
                             tombstones.append(tombstone(group, partition))
                     elif known[partition].topic_id is None and topic_id and partition.topic not in deleted:
                         with_id[partition] = known[partition]._replace(topic_id=topic_id)
@@ -240,8 +244,9 @@ class CommittedOffsets:
 
 
 def _offset_of(value: OffsetCommitValue) -> CommittedOffset:
+    metadata = with_repeated_offset(value.offset, value.metadata)
     return CommittedOffset(
-        value.offset, value.leader_epoch, value.metadata, value.commit_timestamp, value.expire_timestamp, value.topic_id
+        value.offset, value.leader_epoch, metadata, value.commit_timestamp, value.expire_timestamp, value.topic_id
     )
 
 

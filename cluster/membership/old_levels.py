@@ -33,7 +33,8 @@ from ottla.kraft.metadata.requests import ReadIndex, UpdateMetadataLevel
 from ottla.kraft.metadata_cache import Metadata
 from ottla.kraft.raft.membership import NOBODY, Membership
 from ottla.kraft.raft.messages import EntryKind
-from ottla.kraft.store import peek
+from ottla.kraft.store import FOLDER, peek
+from ottla.migrations.data_directory import refuse_unversioned
 from ottla.storage.disk import Disk
 from ottla.storage.errors import DataDirectoryError, write_permission_advice
 
@@ -81,6 +82,7 @@ def find_old_directory(disk: Disk) -> OldDirectory | None:
     copied does not list its directory as a member yet.
     """
     try:
+        refuse_unversioned(disk.list(FOLDER))
         stored = peek(disk)
     except PermissionError as error:
         raise DataDirectoryError(f"the data directory is not readable: {error}; {write_permission_advice()}") from error

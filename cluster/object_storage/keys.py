@@ -13,6 +13,8 @@ from hashlib import blake2b
 from typing import NamedTuple, Self
 from uuid import UUID
 
+from ottla.migrations import object_store as migrations
+
 RESTORE_POINTS = "restore-points"
 TAIL = "tail-"
 NO_PREVIOUS = "0"
@@ -60,12 +62,12 @@ class ObjectName(NamedTuple):
     """The digest of its manifest, so other content never gets the same name."""
 
     def __str__(self) -> str:
-        return "-".join(map(str, self))
+        return migrations.stored_object_name("-".join(map(str, self)))
 
     @classmethod
     def parse(cls, key: str) -> Self | None:
         """Parse the last part of a key; None if it is another kind of object."""
-        match = _OBJECT_NAME.fullmatch(key.rpartition("/")[2])
+        match = _OBJECT_NAME.fullmatch(migrations.long_object_name(key.rpartition("/")[2]))
         return cls._make((*map(int, match.groups()[:5]), match[6], match[7])) if match else None
 
 
@@ -124,10 +126,12 @@ class RestorePoint(NamedTuple):
     @property
     def key(self) -> str:
         """The key of its object."""
-        return f"{RESTORE_POINTS}/{self.cluster_id}/{'-'.join(map(str, self[1:]))}"
+        return f"{RESTORE_POINTS}/{self.cluster_id}/{migrations.stored_point_name('-'.join(map(str, self[1:])))}"
 
     @classmethod
     def parse(cls, key: str) -> Self | None:
         """Parse a key; None if it is another kind of object."""
+        folder, _, name = key.rpartition("/")
+        key = f"{folder}/{migrations.long_point_name(name)}"
         match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/{_POINT_NUMBERS}([0-9a-f]{{16}})", key)
         return cls._make((match[1], *map(int, match.groups()[1:-1]), match[8])) if match else None

@@ -7,6 +7,7 @@ error.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from enum import IntEnum
 from typing import NamedTuple
 from uuid import UUID
@@ -19,6 +20,7 @@ from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.errors import UnreadableMetadataError
 from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
+from ottla.migrations.metadata_log import with_chain_offsets
 
 MIN_METADATA_LEVEL = 7
 """The lowest level at which a broker of this release runs. A cluster that is stored at a lower one is raised first."""
@@ -392,6 +394,8 @@ def decode(data: bytes | bytearray | memoryview) -> list[Record]:
     try:
         return _decoder.decode(data)[1]
     except msgspec.MsgspecError as error:
+        with suppress(msgspec.MsgspecError):
+            return _decoder.decode(with_chain_offsets(data))[1]
         raise _explain(data, error) from error
 
 

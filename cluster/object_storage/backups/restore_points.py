@@ -158,7 +158,7 @@ class RestorePoints:
         with suppress(OttlaError), self._reporting(_NOT_LISTED):
             if (listing := await self._listings.list_store(url, [image], LISTED_WITH_POINT_MAX)) is not None:
                 return listing
-            for point in (point for point in stored if (point.sequence, url) == (previous.sequence, previous.url)):
+            for point in [point for point in stored if (point.sequence, url) == (previous.sequence, previous.url)][-1:]:
                 saved = await self._catalog.load(url, point)
                 has_losses = await self._listings.look_up_new_objects(url, image, saved.image)
                 return Listing(previous.listed_ms, previous.listed_reports, has_losses)
@@ -225,7 +225,7 @@ class RestorePoints:
         before, images = node.metadata.image.last_restore_point, list[MetadataImage]()
         unchecked_points = self._unchecked_points
         points = [] if before.is_damaged else await self._catalog.restore_points(before.url, node.cluster_id)
-        for point in (point for point in points if point.sequence == before.sequence):
+        for point in [point for point in points if point.sequence == before.sequence][-1:]:
             images.append((await self._catalog.load(before.url, point)).image)
         listing = await self._listings.list_store(before.url, [*images, node.metadata.image])
         assert listing is not None

@@ -147,7 +147,7 @@ async def _points_of_topic(
     topics = {point: topic for point, topic in named.items() if request.topic_id in (None, topic.topic_id)}
     chosen = list(topics)[-1] if topics else None
     for point, error in errors.items():
-        if chosen is None or point.sequence > chosen.sequence:
+        if chosen is None or (point.sequence, point.time_ms) > (chosen.sequence, chosen.time_ms):
             raise InvalidRequestError(f"{error}, and may have this topic: give a time before {_time(point)} with --at")
         if request.at_ms is None and request.topic_id is None:
             raise InvalidRequestError(

@@ -34,6 +34,7 @@ from msgspec.structs import replace
 from ottla.cluster.object_storage.keys import NO_PREVIOUS, ObjectName
 from ottla.common import formats
 from ottla.kraft.metadata.remote_log import ManifestEntry
+from ottla.migrations.object_store import UNKNOWN_SIZE
 from ottla.object_store.store import DamagedObjectError
 from ottla.records.batch import batch_without_records, iter_headers
 from ottla.records.buffer import Buffer
@@ -44,6 +45,8 @@ TOP_LEVEL = 100
 """The level of a summary of a whole chain. No entry of a manifest reaches it."""
 NONCE_BYTES = 8
 _VERSION = b"\x01"
+_manifest_decoder = msgspec.msgpack.Decoder(list[ManifestEntry])
+_aborted_decoder = msgspec.msgpack.Decoder(list[AbortedTransaction])
 
 
 class Chunk(NamedTuple):
@@ -219,8 +222,9 @@ def decode_manifest(data: memoryview, name: ObjectName, label: str) -> list[Mani
     """Return the entries of an object's manifest. Raises DamagedObjectError, UnknownFormatError."""
     check_manifest(data, name, label)
     formats.MANIFEST.check(data[0], label)
+    nonce_bytes = 0 if name.size_bytes == UNKNOWN_SIZE else NONCE_BYTES
     try:
-        entries = msgspec.msgpack.decode(data[len(_VERSION) + NONCE_BYTES :], type=list[ManifestEntry])
+        entries = _manifest_decoder.decode(data[len(_VERSION) + nonce_bytes :])
     except msgspec.MsgspecError as error:
         raise damaged(label, "its manifest") from error
     return _with_own_name(entries, name)
@@ -233,7 +237,7 @@ def decode_chunk(data: memoryview, entry: ManifestEntry, label: str) -> Chunk:
     if len(data) != entry.stored_bytes or crc32c(data) != entry.crc:
         raise damaged(label, part)
     try:
-        aborted = msgspec.msgpack.decode(data[batch_bytes:], type=list[AbortedTransaction])
+        aborted = _aborted_decoder.decode(data[batch_bytes:])
     except msgspec.MsgspecError as error:
         raise damaged(label, part) from error
     return Chunk(

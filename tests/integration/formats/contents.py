@@ -17,12 +17,21 @@ SESSION_MS = "50000"
 
 SETTINGS = {"log.retention.ms": "-1", "offsets.retention.minutes": str(2**31 - 1)}
 """Nodes need these settings, because the day of the recording will be long ago."""
-METADATA_LEVELS = {"0.1.0": 6, "0.3.0": 6, "0.4.0": 6, "0.5.0": 7}
-"""The level of each archive, oldest first. The first two were recorded at the levels 2 and 5. Then 0.4.0 ran on them,
-with its clock set back to the end of the recording, and raised them. The restore points of 0.3.0 still have level 5.
-"""
+METADATA_LEVELS = {
+    "e9a731ee": 2,
+    "4721172f": 3,
+    "bba470cf": 4,
+    "c337c7b1": 4,
+    "82528f21": 5,
+    "00612b3d": 6,
+    "213537ca": 7,
+}
+"""The commit that has written each archive, and its level, oldest first. Level 4 had two forms of backups."""
+ACCESS = {"authorizer.class.name": "standard", "super.users": "User:ANONYMOUS"}
+USER, PASSWORD = "anna", "a password of Anna"
+"""She may read the topic `orders`."""
 
-# Since 0.3.0.
+# Since level 3; share groups since level 4.
 BACKUP, VALUES = "backup", "values"
 """The folders of the cluster's object store and of the large values, beside the data directories."""
 PAYMENTS = ("payments", "tiered-payments")
@@ -36,11 +45,11 @@ RETAINED = 30
 """The offset of the group `archive`, which was committed with its own retention time."""
 LARGE_VALUE = b"scan" * 300_000
 
-# Since 0.4.0.
+# Since level 6.
 MAX_MESSAGE_BYTES = str(100 << 20)
 """The setting of the topic `scans`. It is above the size that nodes accept, and is stored as it was given."""
 
-# Since 0.5.0.
+# Since level 7.
 SEAT = b"12A"
 """The key of the only record in the topic `seats`. Its value is the cursor of a `Read` of this key, from before it."""
 CLICKS = 300

@@ -1,10 +1,11 @@
-"""Records the data of three nodes with every stored format: `python -m tests.integration.formats.record VERSION`.
+"""Records the data of three nodes with every stored format: `python -m tests.integration.formats.record COMMIT`.
 
-Run it once for each release. The tests then check that later versions read `VERSION.tar.xz`.
+Run it once for each release. The tests then check that later versions read `COMMIT.tar.xz`.
 """
 
 import asyncio
 import random
+import subprocess
 import sys
 import tarfile
 import tempfile
@@ -30,6 +31,7 @@ FOLDER = Path(__file__).parent
 CENTURY_MS = 100 * 365 * 24 * 3600 * 1000
 SETTINGS = {
     **contents.SETTINGS,
+    **contents.ACCESS,
     **LONG_LEASE,
     # The tests start the nodes before they can name the store's new folder. A scrub would report its objects as lost.
     "backup.scrub.enable": "false",
@@ -51,6 +53,13 @@ async def _topics(cluster: LocalCluster) -> None:
         tiered = {**small, "remote.storage.enable": "true", "local.retention.ms": "1000"}
         for topic, configs in zip(contents.PAYMENTS, (small, tiered), strict=True):
             await admin.create_topic(topic, partitions=1, configs=configs)
+
+
+async def _access(cluster: LocalCluster) -> None:
+    async with ottla.Admin(cluster.bootstrap) as admin:
+        await admin.set_password(contents.USER, contents.PASSWORD)
+    line = f"acls add --allow User:{contents.USER} --operation read --topic orders --bootstrap {cluster.bootstrap}"
+    subprocess.run([sys.executable, "-m", "ottla", *line.split()], check=True)  # noqa: ASYNC221
 
 
 def _transactions(cluster: LocalCluster) -> None:
@@ -226,6 +235,7 @@ def main() -> None:
             asyncio.run(cluster.up())
             asyncio.run(cluster.enable_backup())
             asyncio.run(_topics(cluster))
+            asyncio.run(_access(cluster))
             _transactions(cluster)
             asyncio.run(_jobs(cluster))
             _share_member(cluster)

@@ -27,7 +27,8 @@ from tests.support.timeouts import LIMIT_S
 pytestmark = pytest.mark.level("ci")
 
 FOLDER = Path(__file__).parent
-WITHOUT_BACKUP = "0.1.0"
+STARTED_MS = time.time_ns() // 1_000_000
+WITHOUT_BACKUP = "e9a731ee"
 
 
 class Source(NamedTuple):
@@ -60,7 +61,7 @@ def recorded(source: Source, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     if source.is_backup:
         for data_directory in folder.glob("node*"):
             shutil.rmtree(data_directory)
-    with contextmanager(running)(folder, contents.SETTINGS) as cluster:
+    with contextmanager(running)(folder, contents.SETTINGS | contents.ACCESS) as cluster:
         if store.exists():
             # The metadata names the folder in which the release was recorded.
             with ottla.sync.Admin(cluster.bootstrap) as admin:
@@ -75,7 +76,7 @@ def test_each_archive_is_tested() -> None:
     assert {path.name.removesuffix(".tar.xz") for path in FOLDER.glob("*.tar.xz")} == contents.METADATA_LEVELS.keys()
 
 
-@since("0.1.0")
+@since("e9a731ee")
 def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: Source) -> None:
     async def check() -> None:
         async with ottla.Admin(recorded.bootstrap) as admin, ottla.Consumer(recorded.bootstrap) as consumer:
@@ -111,7 +112,27 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: 
     command(recorded, "cluster check --wait 60s")
 
 
-@since("0.1.0")
+@since("e9a731ee")
+def test_users_and_acls_are_there(recorded: LocalCluster) -> None:
+    with ottla.sync.Admin(recorded.bootstrap) as admin:
+        (user,), (acl,) = admin.users(), admin.acls()
+    assert user.name == contents.USER
+    assert user.credentials
+    assert (acl.principal, acl.resource_name) == (f"User:{contents.USER}", "orders")
+    assert (acl.operation, acl.permission) == (admin_pb2.ACL_OPERATION_READ, admin_pb2.ACL_PERMISSION_ALLOW)
+
+
+@since("4721172f")
+def test_the_old_restore_points_verify_and_a_new_one_does(recorded: LocalCluster) -> None:
+    with ottla.sync.Admin(recorded.bootstrap) as admin:
+        *_, old = (point for point in admin.restore_points().restore_points if point.time_ms < STARTED_MS)
+        command(recorded, f"backup verify --cluster-id {old.cluster_id} --at {old.time_ms}")
+        new = admin.create_restore_point(LIMIT_S)
+        command(recorded, f"backup verify --cluster-id {new.cluster_id}")
+    assert old.size_bytes > 0
+
+
+@since("e9a731ee")
 async def test_the_app_handles_what_its_earlier_version_had_not_finished(recorded: LocalCluster) -> None:
     app = ottla.App("shop", bootstrap=recorded.bootstrap)
     attempts: dict[int, int] = {}
@@ -139,7 +160,7 @@ async def _values(consumer: ottla.Consumer, topic: str, last: bytes) -> list[byt
     return values
 
 
-@since("0.3.0")
+@since("4721172f")
 async def test_only_committed_transactions_count_on_the_disks_and_in_the_store(recorded: LocalCluster) -> None:
     # The coordinator aborts the open transaction for the new producer, unless it has done so after the timeout.
     producer = ottla.Producer(recorded.bootstrap, transactional_id=contents.TRANSACTIONAL_ID)
@@ -159,7 +180,7 @@ async def _offset(cluster: LocalCluster, group: str) -> int | None:
     return None if committed is None else committed.offset
 
 
-@since("0.3.0")
+@since("bba470cf")
 def test_a_share_group_gets_only_its_unfinished_records(recorded: LocalCluster) -> None:
     with ottla.sync.Producer(recorded.bootstrap) as producer:
         producer.send_and_wait("jobs", b"new")
@@ -174,23 +195,27 @@ def test_a_share_group_gets_only_its_unfinished_records(recorded: LocalCluster) 
     assert deliveries == {b"released": 2, b"new": 1}
 
 
-@since("0.3.0")
-async def test_a_large_value_and_an_offset_with_its_own_retention_are_there(recorded: LocalCluster) -> None:
+@since("4721172f")
+async def test_a_large_value_is_there(recorded: LocalCluster) -> None:
     store = (recorded.folder / contents.VALUES).as_uri()
     config = ottla.ClientConfig({"bootstrap.servers": recorded.bootstrap, "claim.check.url": store})
     async with ottla.Consumer(config) as consumer:
         assert len(await _values(consumer, "scans", contents.LARGE_VALUE)) == 1
+
+
+@since("82528f21")
+async def test_an_offset_with_its_own_retention_is_there(recorded: LocalCluster) -> None:
     assert await _offset(recorded, "archive") == contents.RETAINED
 
 
-@since("0.4.0")
+@since("00612b3d")
 async def test_a_size_limit_above_the_maximum_is_described_as_it_was_set(recorded: LocalCluster) -> None:
     async with ottla.Admin(recorded.bootstrap) as admin:
         configs = await admin.configs(admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name="scans"))
     assert {config.name: config.value for config in configs}["max.message.bytes"] == contents.MAX_MESSAGE_BYTES
 
 
-@since("0.5.0")
+@since("213537ca")
 async def test_an_indexed_active_segment_is_readable_and_its_topic_counts_as_grown(recorded: LocalCluster) -> None:
     async with ottla.Consumer(recorded.bootstrap) as consumer:
         clicks = [b"%d" % click for click in range(contents.CLICKS)]
@@ -202,7 +227,7 @@ async def test_an_indexed_active_segment_is_readable_and_its_topic_counts_as_gro
     assert topic.original_partitions == 1 < len(topic.partitions)
 
 
-@since("0.5.0")
+@since("213537ca")
 def test_a_cursor_continues_only_with_its_keys(recorded: LocalCluster) -> None:
     with ottla.sync.Table("seats", recorded.bootstrap, allow_expiry=True) as seats:
         cursor = seats[contents.SEAT].decode()
