@@ -22,6 +22,7 @@ WORKER_LOADS = {
     "6 workers, a backlog of instant jobs": {"workers": 6, "prefetch": 100},
 }
 """The options of benchmarks/callers/workers.go, by title."""
+CONSUME = "`Consume`"
 
 Queue = tuple[Cluster, Mapping[str, object]]
 """A cluster, and the options that select an API and its backlog."""
@@ -31,7 +32,7 @@ def _filled_queues(program: Path, cluster: Cluster, scale: float) -> Mapping[str
     apis = cluster.read_apis
     if cluster.publish_api != "nats":
         # The bulk load gives all records of a request one key, so that they would wait for each other.
-        cluster, apis = cluster._replace(bulk_load=LOADS["batching"]), {"pull": "`Pull`", "consume": "`Consume`"}
+        cluster, apis = cluster._replace(bulk_load=LOADS["batching"]), {"pull": "`Pull`", "consume": CONSUME}
     backlog = round(BACKLOG * scale)
     topic = filled_topic(program, cluster, backlog, scale)
     options = {"addresses": cluster.addresses, "topic": topic, "backlog": backlog, "seconds": SECONDS * scale}
@@ -40,9 +41,13 @@ def _filled_queues(program: Path, cluster: Cluster, scale: float) -> Mapping[str
 
 def _measure(program: Path, queues: Mapping[str, Queue], load: str, runs: int) -> str:
     rates, busy, costs = (defaultdict[str, list[float]](list) for _ in range(3))
+    rows = {title: (cluster, {**options, **WORKER_LOADS[load]}) for title, (cluster, options) in queues.items()}
+    if "work-ms" not in WORKER_LOADS[load]:
+        cluster, options = rows[CONSUME]
+        rows[f"{CONSUME} with the default window"] = cluster, {**options, "prefetch": 0}
     for _ in range(runs):
-        for title, (cluster, options) in queues.items():
-            report, used_s = run_program(program, {**options, **WORKER_LOADS[load]}, cluster.pids)
+        for title, (cluster, options) in rows.items():
+            report, used_s = run_program(program, options, cluster.pids)
             rates[title].append(report["jobs"] / report["elapsed_s"])
             busy[title].append(report["busy_workers"])
             costs[title].append(used_s / report["jobs"] * 1e6)

@@ -65,6 +65,8 @@ class ClientStarted(HistoryEvent, frozen=True, tag="client"):
     """
     settings: dict[str, str] = {}
     """Where the client differs from the defaults of its library."""
+    lease_s: Time = 0
+    """For how long no other member of its group gets a record that it has received; 0 without leases."""
 
 
 class TopicDescribed(HistoryEvent, frozen=True, tag="topic"):

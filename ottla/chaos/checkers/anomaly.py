@@ -18,6 +18,7 @@ CHECKS = {
     "unseen": "Every consumer and every group receives every acknowledged record.",
     "lost-commit": "The next owner of a partition does not start before the committed offset.",
     "overlapping-owners": "No two members of a group own a partition at the same time.",
+    "repeated-job": "Pull delivers no record again within its deadline, unless there was more than a planned stop.",
     "nonlinearizable": "A committed offset and the settings of a topic each behave like a linearizable register.",
     "torn-transaction": "A reader that receives one record of a transaction receives all of them.",
     "processed-twice": "No two committed transactions process the same record.",

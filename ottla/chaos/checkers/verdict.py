@@ -20,6 +20,7 @@ from ottla.chaos.checkers.coverage import (
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
 from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
+from ottla.chaos.checkers.leases import check_leases, protected_leases
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log, sends_during_epoch_bumps
 from ottla.chaos.checkers.reads import check_reads
@@ -96,6 +97,7 @@ def judge_history(history: History) -> Verdict:
         *(service.anomalies() if service else ()),
         *check_log(history),
         *check_consumers(history),
+        *check_leases(history),
         *check_handlers(history),
         *check_transactions(history),
         *check_shares(history),
@@ -304,6 +306,7 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "unseen": is_complete and any(client.reads for client in history.of_type(ClientStarted)),
         "lost-commit": has_handover,
         "overlapping-owners": has_handover,
+        "repeated-job": any(protected_leases(history)),
         "nonlinearizable": has_write,
         "unhandled": has_app_finished,
         "duplicate-effect": has_app_finished and app.promise == "exactly-once",

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -21,6 +22,8 @@ CALLS_MAX = 128
 """With too few, the backlog of a fault would stay in the test's own queue, and count as the cluster's delay."""
 KEEPALIVE_MS, SILENCE_S = 1000, 3.0
 """The client asks for a response every second, and leaves a node that is silent for three."""
+LEASE_S, JOB_S = 5.0, 2.0
+"""The deadline of a pulled record, and how long the client keeps it. So a fault nearly always meets some leases."""
 
 
 class MessagingClient:
@@ -87,22 +90,30 @@ class PublishWorkloadProducer(MessagingClient):
 
 
 class PullWorkloadConsumer(MessagingClient):
-    """Implements WorkloadConsumer. Each poll acknowledges the records of the one before."""
+    """Implements WorkloadConsumer. Each poll acknowledges the records that the client has had for JOB_S."""
 
     def __init__(self, setup: ClientSetup) -> None:
         super().__init__(setup)
-        self._acks: list[str] = []
+        self._jobs: deque[tuple[float, str]] = deque()
+        """When each job is finished, and its ack id."""
 
     async def poll_values(self) -> list[Polled]:
-        group, acks, self._acks = self._setup.group, self._acks, []
+        group, now_s = self._setup.group, asyncio.get_running_loop().time
+        acks = [ack_id for finished_s, ack_id in self._jobs if finished_s <= now_s()]
         request = pb.PullRequest(
-            group=group, topics=[self._setup.topic], max_records=100, max_wait_ms=1000, ack_deadline_ms=5000
+            group=group,
+            topics=[self._setup.topic],
+            max_records=100,
+            max_wait_ms=1000,
+            ack_deadline_ms=round(1000 * LEASE_S),
         )
+        for _ in acks:
+            self._jobs.popleft()
         async with self._node() as stub:
             if acks:
                 await stub.Acknowledge(pb.AcknowledgeRequest(group=group, ack=acks), timeout=CALL_TIMEOUT_S)
             response = await stub.Pull(request, timeout=CALL_TIMEOUT_S)
-        self._acks = [received.ack_id for received in response.records]
+        self._jobs.extend((now_s() + JOB_S, received.ack_id) for received in response.records)
         return polled_values(response.records)
 
 

@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable
 
 from ottla.chaos.clients.libraries import available_kind
+from ottla.chaos.clients.messaging import LEASE_S
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer, RecordedProducer
 from ottla.chaos.clients.registers import SETTINGS, MetadataRegisterClient, OffsetRegisterClient
@@ -124,10 +125,13 @@ class WorkloadClients:
     ) -> None:
         name, setup = self._setup(name, kind, group)
         ordered = setup.kind not in UNORDERED
+        lease_s = LEASE_S if setup.kind == "pull" else 0
         self._group_of[name] = group
         settings = as_texts(consumer_settings(setup))
         self._recorder.record(
-            ClientStarted(self._recorder.now(), name, reads=True, group=group, ordered=ordered, settings=settings)
+            ClientStarted(
+                self._recorder.now(), name, reads=True, group=group, ordered=ordered, settings=settings, lease_s=lease_s
+            )
         )
         progress = self.readers.setdefault(group or name, ClientProgress())
         consumer = RecordedConsumer(name, setup, progress, self._recorder)

@@ -32,3 +32,4 @@ def test_each_load_of_workers_runs() -> None:
     command = [sys.executable, "-m", "benchmarks.workers", "--runs=1", "--scale=0.1"]
     tables = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
     assert (tables.count("| `Pull` |"), tables.count("| `Consume` |")) == (2, 2)
+    assert tables.count("| `Consume` with the default window |") == 1

@@ -46,6 +46,10 @@ def kill(start: float, end: float, evidence: str = "no response") -> FaultInject
     return FaultInjected(end, start, "kill", "any", (1,), evidence)
 
 
+def restart(start: float, end: float, *nodes: int) -> FaultInjected:
+    return FaultInjected(end, start, "restart", "any", nodes, "no response")
+
+
 def slow_ack(**limits: Any) -> list[HistoryEvent]:
     """The second record waits from 2 s to 12 s."""
     run = RunStarted(0, ChaosScenario(guarantees=Guarantees(**limits)), "", ())
@@ -54,6 +58,7 @@ def slow_ack(**limits: Any) -> list[HistoryEvent]:
 
 MEMBERS = [ClientStarted(0, each, reads=True, group="g") for each in "xy"]
 HANDOVER = [*GOOD, *MEMBERS, AssignOp(0, "x", (0,)), poll(4, "0a 1b", "x"), AssignOp(10, "y", (0,))]
+LEASED = [*GOOD, ClientStarted(0, "x", reads=True, group="g", ordered=False, lease_s=5), poll(4, "0a 1b 2c", "x")]
 LIBRDKAFKA = ClientStarted(0, "p", bumps_epoch=True)
 TIMED_OUT = send(0.5, "0z", "info", took=3)
 SLOW_SENDS = [*SENDS[:2], send(3, "2c", took=2)]
@@ -83,6 +88,8 @@ BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("unseen", HANDOVER),
     ("lost-commit", [*HANDOVER, commit(5, "x", 2), poll(11, "1b 2c", "y")]),
     ("overlapping-owners", [*HANDOVER, poll(11, "2c", "y"), commit(12, "y", 3), commit(13, "x", 2)]),
+    ("repeated-job", [*LEASED, restart(4.5, 6, 1), poll(5, "0a", "x")]),
+    ("repeated-job", [*LEASED, poll(5, "0a", "x"), kill(6, 7)]),
     ("nonlinearizable", [*GOOD, *WRITES, RegisterOp(7, 6, "y", "r", "read", 1, "ok")]),
     ("unhandled", [*APP, AppFinished(40, ())]),
     ("effect-order", [*APP, HandlerOp(9, 8, 0, "ok"), AppFinished(40, ())]),
@@ -113,6 +120,10 @@ LEGAL: dict[str, list[HistoryEvent]] = {
     "a duplicate after librdkafka's epoch bump": [LIBRDKAFKA, TIMED_OUT, *SLOW_SENDS, *final("0a 1b 2c 3c")],
     "a gap in the offsets": [send(1, "0a"), send(2, "5b"), *final("0a 5b")],
     "reading again after a rebalance": [*HANDOVER, AssignOp(12, "x", (0,)), poll(13, "0a 1b 2c", "x")],
+    "a job returns after its deadline": [*LEASED, restart(4.5, 6, 1), poll(9, "0a", "x")],
+    "a job returns after a crash": [*LEASED, kill(4.5, 6), poll(5, "0a", "x")],
+    "a job returns after all nodes were stopped": [*LEASED, restart(4.5, 6, 1, 2, 3), poll(7, "0a", "x")],
+    "a job returns after two stops at once": [*LEASED, restart(4.2, 6, 1), restart(4.5, 6, 2), poll(7, "0a", "x")],
     "a late commit": [*HANDOVER, commit(5, "x", 1, "info"), commit(6, "x", 2), poll(11, "1b 2c", "y")],
     "a key continues after a dead letter": [*APP, AppFinished(40, (0,))],
     "a key twice in one batch": [*APP, HandlerOp(7, 6, 0, "ok"), AppFinished(40, ())],
