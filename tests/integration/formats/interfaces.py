@@ -1,6 +1,6 @@
 """Lists the names that users' programs and scripts depend on.
 
-`python -m tests.integration.formats.interfaces VERSION` records those of a release.
+`python -m tests.integration.formats.interfaces VERSION` records those of a release, in place of the last.
 """
 
 import inspect
@@ -77,4 +77,6 @@ INTERFACES: dict[str, Callable[[], Any]] = {
 
 if __name__ == "__main__":
     names = {interface: sorted(set(list_names())) for interface, list_names in INTERFACES.items()}
+    for earlier in FOLDER.glob("*.interfaces.json"):
+        earlier.unlink()
     (FOLDER / f"{sys.argv[1]}.interfaces.json").write_text(json.dumps(names, indent=0) + "\n", "utf-8")

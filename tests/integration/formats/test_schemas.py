@@ -1,4 +1,4 @@
-"""Nodes of this version understand the messages of every earlier release."""
+"""This version reads what every earlier release has stored, and understands the nodes of the previous one."""
 
 import json
 import re
@@ -7,22 +7,26 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.integration.formats.schemas import FOLDER, breaking_changes, current_schemas, describe
+from tests.integration.formats.schemas import FOLDER, breaking_changes, current_schemas, describe, incompatible
 
-UNUSED = re.compile(
-    r"/content/batches: .* is now missing"
-    r"|/state/unverified(/\d)?: .* is now missing"
-    r"|:(purge_number|superseding_offset)(: union \(optional\) is now int|/(int|none): .* is now missing)"
-)
-"""Release 0.4.0 declares these, but never asks for `batches`, never reads `unverified`, and never sends None there."""
+NOTHING = re.compile("$^")
+ALWAYS_WRITTEN = r"/(3:size_bytes|4:checksum): int \(optional\) is now int$"
+"""These fields of a snapshot's header had defaults, but no release has left them out."""
+UNREAD = r"^msgpack/(checks_continuity|timestamps_ms(/item)?): .* is now missing|^msgpack/ends: list is now list \(opt"
+"""Release 0.5.0 declares these, but never reads them."""
+
+
+def test_stored_data_stays_compatible() -> None:
+    releases, current = sorted(FOLDER.glob("*.stored.json")), current_schemas().stored
+    assert releases
+    for each in releases:
+        assert incompatible(json.loads(each.read_bytes()), current, re.compile(ALWAYS_WRITTEN)) == [], each.name
 
 
 def test_messages_between_nodes_stay_compatible() -> None:
-    releases = sorted(FOLDER.glob("*.schemas.json"))
-    assert releases
-    for each in releases:
-        changes = breaking_changes(json.loads(each.read_bytes()), current_schemas())
-        assert [change for change in changes if not UNUSED.search(change)] == [], each.name
+    (previous,) = FOLDER.glob("*.peers.json")
+    allowed = re.compile(f"{ALWAYS_WRITTEN}|{UNREAD}")
+    assert incompatible(json.loads(previous.read_bytes()), current_schemas().peers, allowed) == []
 
 
 @pytest.mark.parametrize(
@@ -39,4 +43,13 @@ def test_messages_between_nodes_stay_compatible() -> None:
 def test_only_a_new_field_with_a_default_is_compatible(fields: list[Any], tag: int, breaks: bool) -> None:
     old = msgspec.defstruct("Vote", [("term", int), ("index", int)], array_like=True, tag=1)
     new = msgspec.defstruct("RenamedVote", fields, array_like=True, tag=tag)
-    assert bool(breaking_changes(describe("vote", old), describe("vote", new))) == breaks
+    assert bool(breaking_changes(describe(old), describe(new))) == breaks
+
+
+def test_a_decoder_may_move_but_not_vanish_and_a_request_keeps_its_name() -> None:
+    numbers, texts = describe(list[int]), describe(list[str])
+    assert not incompatible({"a: Row": numbers}, {"b: Line": numbers, "c: Name": texts}, NOTHING)
+    assert incompatible({"a: Row": numbers}, {"b: Line": texts}, NOTHING)
+    assert incompatible({"a: Row": numbers}, {"a: Row": describe(list[int], "json")}, NOTHING)
+    assert incompatible({"a: Row": numbers, "b: Line": numbers}, {"b: Line": numbers}, NOTHING)
+    assert incompatible({"Vote request": numbers}, {"Ballot request": numbers}, NOTHING)
