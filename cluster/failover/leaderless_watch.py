@@ -81,9 +81,9 @@ class LogEnds(Struct, frozen=True):
     """A node's logs in the order of the request; None for a log that is missing or cannot be read."""
 
     broker_epoch: int
-    ends: Sequence[LogEnd | None]
-    """Repeats the ends in `logs`. Nothing reads it, but release 0.4.0 rejects a reply without it."""
     logs: Sequence[ReplicaLog | None] = ()
+    ends: Sequence[LogEnd | None] = ()
+    """Sent empty. Nothing reads it, but release 0.5.0 rejects a reply without it."""
 
 
 GET_LOG_ENDS: RpcMethod[GetLogEnds, LogEnds] = RpcMethod("LogEnds", GetLogEnds, LogEnds, TrafficClass.CONTROL)
@@ -140,8 +140,7 @@ class LeaderlessWatch:
             message = f"node {self._incarnation.node_id} has older metadata than the controller"
             raise UnknownLeaderEpochError(message) from None
         logs = [self._describe_log(TopicIdPartition(*partition)) for partition in request.partitions]
-        ends = [None if described is None else described.end for described in logs]
-        return LogEnds(self._incarnation.broker_epoch, ends, logs)
+        return LogEnds(self._incarnation.broker_epoch, logs)
 
     def _describe_log(self, identity: TopicIdPartition) -> ReplicaLog | None:
         key = LogKey(str(identity.topic_id), identity.partition)

@@ -241,6 +241,7 @@ class GrpcPeerNetwork:
         """Return the greeting of the calling node. Aborts the call if the caller is not a node of this cluster."""
         values = dict(context.invocation_metadata() or ())
         try:
+            # The console's worker forwards calls without naming protocols.
             oldest, newest = map(int, str(values.get("ottla-protocols", "1-1")).split("-"))
             greeting = Greeting(
                 protocols=(oldest, newest),

@@ -49,6 +49,10 @@ class StreamReply(NamedTuple):
     """The reason why there is no data; empty after a success."""
 
 
+_request_decoder = msgspec.msgpack.Decoder(Sequence[StreamRequest])
+_reply_decoder = msgspec.msgpack.Decoder(Sequence[StreamReply])
+
+
 class _Outbox:
     """The messages to send on a stream."""
 
@@ -160,7 +164,7 @@ class RequestStream:
 
     async def _receive(self, stream: PeerStream) -> None:
         while True:
-            for number, data, refusal in _answers.decode(await stream.receive()):
+            for number, data, refusal in _reply_decoder.decode(await stream.receive()):
                 self._complete(number, PeerGoneError(refusal) if refusal else data)
 
     async def close(self) -> None:
@@ -188,7 +192,7 @@ async def serve(service: PeerService, stream: PeerStream, share_bytes: int) -> N
     async def read() -> None:
         nonlocal held_bytes
         while True:
-            for request in _questions.decode(await stream.receive()):
+            for request in _request_decoder.decode(await stream.receive()):
                 # No task group: the stream's end cancels these tasks below, and must not wait for their handlers.
                 # `_answer` reports every error to the peer.
                 task = asyncio.get_running_loop().create_task(_answer(service, stream.peer_id, request, outbox))
@@ -215,8 +219,3 @@ async def _answer(service: PeerService, source: int, request: StreamRequest, out
         # A bug must only fail this one call.
         log.exception("a peer's call failed", peer=source, method=method)
         outbox.put(StreamReply(number, b"", f"{method} failed: {error!r}"))
-
-
-# The recorded schemas of earlier releases (tests/integration/formats) know these decoders by their names.
-_questions = msgspec.msgpack.Decoder(Sequence[StreamRequest])
-_answers = msgspec.msgpack.Decoder(Sequence[StreamReply])

@@ -56,8 +56,8 @@ class SnapshotMeta(Struct, frozen=True, array_like=True):
     index: int
     term: int
     membership: Membership
-    size_bytes: int = 0
-    checksum: int = 0
+    size_bytes: int
+    checksum: int
 
 
 class DirectoryIds(Struct, frozen=True, array_like=True):

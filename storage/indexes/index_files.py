@@ -113,7 +113,7 @@ def _read_crcs(disk: Disk, stem: str) -> _CrcFile | None:
         crcs = _crcs_decoder.decode(_payload(disk, f"{stem}.crcindex"))
     except msgspec.DecodeError:
         return None
-    # Release 0.4.0 saved too few CRCs if the segment was truncated meanwhile.
+    # A file from an earlier release may have too few CRCs, if its segment was truncated while it was saved.
     return crcs if len(crcs.crcs) == len(crcs.offsets[16:]) else None
 
 

@@ -19,10 +19,10 @@ These must never happen:
   the conflict itself, as a tombstone or as a record of an aborted transaction.
 
 A short scan never waits for a long one. The requests of one message are decided in turn, so the sender puts only those
-with the same position together (a node of 0.4.0 does not). Each scan takes its first step at once. After that, the one
-with the least work left continues, until its sender is about to give up the attempt. The sender repeats only the
-requests whose callers still wait. A scan that stops early, for that or because the cursor is too far behind, appends
-nothing and never answers ABORTED.
+with the same position together. Each scan takes its first step at once. After that, the one with the least work left
+continues, until its sender is about to give up the attempt. The sender repeats only the requests whose callers still
+wait. A scan that stops early, for that or because the cursor is too far behind, appends nothing and never answers
+ABORTED.
 """
 
 import asyncio

@@ -81,8 +81,6 @@ class LeaderAnswer(msgspec.Struct, frozen=True):
     """For `ReadBatches`, the last stable offset."""
     last_epoch: int = -1
     """For a `ReadStart`, the leader epoch of the record before `start`."""
-    checks_continuity: bool = True
-    """Always true. A node of release 0.4.0 refuses the answer to a `Read` without it."""
     high_watermark: int = -1
     """For `ReadBatches`."""
 

@@ -5,7 +5,6 @@ from contextlib import suppress
 from typing import Any
 from unittest.mock import patch
 
-import msgspec
 import pytest
 
 from ottla.client.admin import Admin
@@ -420,11 +419,6 @@ async def test_a_leader_that_is_cut_off_neither_judges_a_cursor_nor_keeps_its_re
         await cluster.publish("a")
         cursor = (await snapshot(cluster, OTHER)).cursor
         assert (await Reader(cluster, LEADER, cursor=cursor).end()).startswith("UNAVAILABLE")
-
-
-def test_a_leader_says_that_it_checks_continuity() -> None:
-    """A node of release 0.4.0 serves no `Read` otherwise."""
-    assert msgspec.to_builtins(LeaderAnswer())["checks_continuity"] is True
 
 
 async def test_mistakes_are_named() -> None:

@@ -1,6 +1,6 @@
 """Adds plain records from gRPC clients to record batches.
 
-An empty text beside bytes is ignored: clients with the schema of 0.4.0 send one if they write default values.
+An empty text beside bytes is ignored: clients that write default values send one.
 """
 
 from collections.abc import Sequence

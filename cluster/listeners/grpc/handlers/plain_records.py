@@ -199,8 +199,7 @@ def encoded_size(record: Record, *, text: bool = False) -> int:
 def put(message: pb.Record, record: Record, *, text: bool = False) -> None:
     """Write a record into a response. With `text`, keys and values become strings if they are valid UTF-8.
 
-    Empty ones stay bytes, and headers keep their bytes beside the text, because clients with the schema of 0.4.0 can
-    neither tell an empty text from null nor see a header's text.
+    Empty ones stay bytes, and headers keep their bytes beside the text, as `log.proto` promises.
     """
     message.offset = record.offset
     message.timestamp_ms = record.timestamp_ms
