@@ -5,29 +5,32 @@ Metadata comes from the node's own image, offsets and groups from the nodes that
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import zip_longest
 from typing import NamedTuple
 
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.dead_letter_counts import dead_letters_of
+from ottla.cluster.metrics.positions import Job, PositionState, group_figures, measure, with_hosted_work
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import (
     ASK_REPORTER,
-    CommittedPosition,
     GetNodeReport,
     GetScrapeAge,
     GroupReport,
     NodeReport,
-    PositionState,
     Reporter,
     ReporterQuery,
     ReporterReply,
     join_share_positions,
+    oldest_jobs,
 )
 from ottla.cluster.metrics.scrape_times import is_first
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.common.clock import Clock
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import Metadata
+from ottla.retries.core.queue_figures import QueueFigures
 
 TIMEOUT_S = 2.0
 FRESH_S = 1.0
@@ -49,23 +52,36 @@ class GroupLag(NamedTuple):
     offset: int
     """The committed offset or the start offset, or -1 if that is unknown."""
     lag: int
-    """The records that the group has not read, or -1 if that is unknown."""
+    """The records that the group has not finished, or -1 if that is unknown."""
     lag_s: float
     """The age of the next record to read, or -1 if that is unknown."""
+    queue: QueueFigures | None = None
+    given_up: Sequence[int] = ()
 
 
 class CoordinatedGroup(NamedTuple):
-    """A group with its lags. `retries` and `is_outage` are those of `GroupState`."""
+    """A group with its lags. `is_outage` is that of `GroupState`. `retries` and `dead_letters` may be unknown."""
 
     group_id: str
     coordinator: int
     """The node that coordinates it."""
     members: int
     lags: tuple[GroupLag, ...]
-    retries: int = 0
+    retries: int | None = 0
     is_outage: bool = False
     uncommitted: Mapping[str, int] = {}
     """By topic, the records in assigned partitions in which the group has never committed. Their lag is unknown."""
+    queue: QueueFigures | None = None
+    """None unless it uses Consume, Pull or handlers."""
+    dead_letters: int | None = None
+
+
+class QueueFacts(NamedTuple):
+    """One group with the oldest of its jobs in progress. pulls_end_in_ms: see `QueueHost`."""
+
+    group: CoordinatedGroup
+    jobs: Sequence[Job]
+    pulls_end_in_ms: int | None
 
 
 class ClusterFacts(NamedTuple):
@@ -107,40 +123,60 @@ class ClusterCollector:
     async def collect_facts(self) -> ClusterFacts:
         """Ask all unfenced nodes now."""
         image = self._metadata.image
+        return await self._join(image, await self._reports(image, None), self._timestamps, None)
+
+    async def collect_queue(self, group: str) -> QueueFacts | None:
+        """Ask all unfenced nodes about one group now. Returns None if no coordinator reports it."""
+        image = self._metadata.image
+        reports = await self._reports(image, group)
+        facts = await self._join(image, reports, NextRecordTimestamps(self.reporters, TIMEOUT_S), group)
+        if not facts.groups:
+            return None
+        pulls_end_in_ms = max(
+            (each.pulls_end_in_ms for each in reports if each.pulls_end_in_ms is not None), default=None
+        )
+        return QueueFacts(facts.groups[-1], oldest_jobs(job for each in reports for job in each.jobs), pulls_end_in_ms)
+
+    async def _reports(self, image: MetadataImage, only: str | None) -> list[NodeReport]:
         others = [broker.node_id for broker in image.brokers.values() if not broker.fenced]
-        reports = [await self._reporter.report()]
-        requests = (self._ask(node_id, GetNodeReport()) for node_id in others if node_id != reports[0].node_id)
-        reports += [reply.report for reply in await asyncio.gather(*requests) if reply.report is not None]
+        reports = [await self._reporter.report(only)]
+        requests = (self._ask(node_id, GetNodeReport(only)) for node_id in others if node_id != reports[0].node_id)
+        return reports + [reply.report for reply in await asyncio.gather(*requests) if reply.report is not None]
+
+    async def _join(
+        self, image: MetadataImage, reports: Sequence[NodeReport], timestamps: NextRecordTimestamps, only: str | None
+    ) -> ClusterFacts:
         offsets = await _offsets(image, reports)
         all_groups = [
             (report.node_id, group, await _positions(image, group, reports))
             for report in reports
             async for group in in_slices(report.groups, 10)
+            if only in (None, group.group_id)
         ]
         behind = {
-            _committed(position): offsets[position.topic, position.partition].high_watermark
+            record: bounds.high_watermark
             async for position in in_slices(position for *_, positions in all_groups for position in positions)
-            if _lag(position, offsets) > 0
+            if (bounds := offsets.get((position.topic, position.partition))) is not None
+            for record in position.records_to_look_up(bounds.high_watermark)
         }
-        await self._timestamps.look_up(image, behind)
+        await timestamps.look_up(image, behind)
         groups, records = [], await _records_by_topic(image, offsets)
+        dead_letters = {report.node_id: report.dead_letters for report in reports}
         for node_id, group, positions in all_groups:
-            lags = [self._lag(position, offsets) async for position in in_slices(positions)]
-            details = group.retries, group.is_outage, await uncommitted_records(group, records)
+            lags = [self._lag(position, offsets, timestamps) async for position in in_slices(positions, 40)]
+            uncommitted = await uncommitted_records(group, records)
+            queue = group_figures([lag.queue for lag in lags], has_uncommitted=bool(uncommitted))
+            dead = dead_letters_of(group.group_id, image, lambda node, topic: dead_letters.get(node, {}).get(topic))
+            details = group.retries if queue is None else queue.retries, group.is_outage, uncommitted, queue, dead
             groups.append(CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *details))
         return ClusterFacts(image, offsets, groups)
 
-    def _lag(self, position: PositionState, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> GroupLag:
-        lag = _lag(position, offsets)
-        lag_s = float(min(lag, 0))
-        if lag > 0:
-            record = self._timestamps.records[_committed(position)]
-            if record.offset >= offsets[position.topic, position.partition].high_watermark:
-                # Only markers and aborted records are left.
-                lag = 0
-            else:
-                lag_s = max(self._now_wall_ms() - record.timestamp_ms, 0) / 1000 if record.timestamp_ms >= 0 else -1.0
-        return GroupLag(position.topic, position.partition, position.offset, lag, lag_s)
+    def _lag(
+        self, at: PositionState, offsets: Mapping[tuple[str, int], PartitionOffsets], timestamps: NextRecordTimestamps
+    ) -> GroupLag:
+        lag, lag_s, queue = measure(at, offsets.get((at.topic, at.partition)), timestamps.records, self._now_wall_ms())
+        known = -1 if lag is None else lag, -1.0 if lag_s is None else lag_s
+        return GroupLag(at.topic, at.partition, at.offset, *known, queue, at.given_up)
 
     async def _ask(self, node_id: int, query: ReporterQuery) -> ReporterReply:
         """Return an empty reply for a node that is down; monitoring then shows a gap."""
@@ -182,20 +218,15 @@ async def uncommitted_records(group: GroupReport, records: Mapping[str, Mapping[
 async def _positions(image: MetadataImage, group: GroupReport, reports: Sequence[NodeReport]) -> list[PositionState]:
     """Return a group's positions. Those of a share group that no node has reported have the offset -1."""
     if not group.share_topics:
-        return [PositionState(at.topic, at.partition, at.offset) async for at in in_slices(group.positions)]
+        committed = [
+            PositionState(at.topic, at.partition, at.offset, work=work)
+            async for at, work in in_slices(zip_longest(group.positions, group.work[: len(group.positions)]))
+        ]
+        return with_hosted_work(group.group_id, committed, (report.hosted for report in reports))
     stored = await join_share_positions(group.group_id, (report.share_positions for report in reports))
     topics = filter(None, map(image.topic, group.share_topics))
     partitions = ((topic.name, number) for topic in topics for number in topic.partitions)
     return [stored.get(partition) or PositionState(*partition, -1) async for partition in in_slices(partitions)]
-
-
-def _committed(position: PositionState) -> CommittedPosition:
-    return CommittedPosition(position.topic, position.partition, position.offset)
-
-
-def _lag(position: PositionState, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> int:
-    bounds = offsets.get((position.topic, position.partition))
-    return -1 if bounds is None or position.offset < 0 else position.lag(*bounds)
 
 
 def total_lag(lags: Iterable[int | None]) -> int | None:

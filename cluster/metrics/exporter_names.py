@@ -52,12 +52,7 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
     members = [Sample(labels(consumergroup=group.group_id), group.members) for group in groups]
     return [
         Family("kafka_consumergroup_members", MetricKind.GAUGE, "Members of a group.", members),
-        Family(
-            "ottla_consumergroup_retries",
-            MetricKind.GAUGE,
-            "Records that wait for a retry; they are not part of the lag.",
-            [Sample(labels(consumergroup=group.group_id), group.retries) for group in groups],
-        ),
+        *_queues(groups),
         Family(
             "ottla_consumergroup_outage",
             MetricKind.GAUGE,
@@ -83,7 +78,7 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         Family(
             "kafka_consumergroup_lag",
             MetricKind.GAUGE,
-            "Records that a group has not read yet.",
+            "Records that a group has not finished, without those in its retry log.",
             (
                 Sample(f'{{consumergroup="{group}",{at}', position.lag)
                 for at, group, position in places
@@ -101,6 +96,39 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
             ),
         ),
         *await _sums(groups),
+    ]
+
+
+def _queues(groups: Sequence[CoordinatedGroup]) -> list[Family]:
+    """Return the figures of queues. A series is absent while its figure is unknown."""
+
+    def family(name: str, meaning: str, value: Callable[[CoordinatedGroup], float | None]) -> Family:
+        values = ((group.group_id, value(group)) for group in groups)
+        samples = (Sample(labels(consumergroup=group), known) for group, known in values if known is not None)
+        return Family(name, MetricKind.GAUGE, meaning, samples)
+
+    return [
+        family(
+            "ottla_consumergroup_ready",
+            "Jobs that wait for a worker.",
+            lambda group: group.queue.ready if group.queue else None,
+        ),
+        family(
+            "ottla_consumergroup_in_progress",
+            "Jobs that a worker has.",
+            lambda group: group.queue.in_progress if group.queue else None,
+        ),
+        family("ottla_consumergroup_retries", "Jobs that wait for a retry.", lambda group: group.retries),
+        family(
+            "ottla_consumergroup_dead_letters",
+            "Dead letters that wait for a decision.",
+            lambda group: group.dead_letters if group.queue or group.dead_letters else None,
+        ),
+        family(
+            "ottla_consumergroup_oldest_job_age_seconds",
+            "The time since the oldest unfinished job was published; 0 if there is none.",
+            lambda group: group.queue.oldest_job_s if group.queue else None,
+        ),
     ]
 
 
@@ -130,7 +158,7 @@ async def _sums(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         )
         for name, meaning, sums in (
             ("current_offset", "The committed offsets of a group, summed over a topic.", offsets),
-            ("lag", "Records of a topic that a group has not read yet.", lags),
+            ("lag", "Records of a topic that a group has not finished, without those in its retry log.", lags),
         )
     ] + [
         Family(

@@ -4,7 +4,8 @@ import asyncio
 from collections.abc import Mapping, Sequence
 
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.metrics.reports import AGES_MAX, CommittedPosition, GetRecordTimestamps, ReporterQuery, ReporterReply
+from ottla.cluster.metrics.positions import CommittedPosition
+from ottla.cluster.metrics.reports import AGES_MAX, GetRecordTimestamps, ReporterQuery, ReporterReply
 from ottla.cluster.peers.rpc import RpcEndpoint
 from ottla.cluster.replication.next_record import NextRecord
 from ottla.kraft.metadata.image import MetadataImage

@@ -3,17 +3,20 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from functools import cache
-from typing import NamedTuple
+from heapq import nsmallest
+from typing import NamedTuple, Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
-from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.event_loop.slices import SLICE, in_slices
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.views import described
+from ottla.cluster.metrics.dead_letter_counts import DeadLetterCounts
+from ottla.cluster.metrics.positions import CommittedPosition, HostedGroups, Job, PositionState
 from ottla.cluster.metrics.scrape_times import ScrapeTimes
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
@@ -21,14 +24,20 @@ from ottla.cluster.replication.next_record import NextRecord, find_next_record
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.shares.coordinator import ShareCoordinator
+from ottla.common.clock import Clock
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.retries.core import retry_summary
+from ottla.retries.core.finished_offsets import is_reset
+from ottla.retries.core.partition_work import CALLS_MAX, PartitionWork, calls_in, finished_count, work_in
+from ottla.retries.core.queue_figures import without_owner
 
 POSITIONS_MAX = 20_000
 """Maximum number of offsets in a report, which must fit into a frame between nodes. Further groups are left out."""
 AGES_MAX = 2_000
 """The maximum number of records looked up for one request."""
+DEAD_LETTER_READS = 32
+"""The reads of dead-letter topics for one `NodeReport`."""
 EarlierOffsets = Callable[[str, str], Sequence[float]]
 """Returns the earlier offsets of a topic and a group, by partition."""
 
@@ -43,40 +52,6 @@ class LedPartition(Struct, frozen=True, array_like=True):
     """The offset after the last readable record."""
 
 
-class CommittedPosition(Struct, frozen=True, array_like=True):
-    """The committed offset of a group in one partition."""
-
-    topic: str
-    partition: int
-    offset: int
-
-
-class PositionState(Struct, frozen=True, array_like=True, gc=False):
-    """A committed offset, with what the console needs to judge its progress."""
-
-    topic: str
-    partition: int
-    offset: int
-    committed_ms: int = 0
-    offset_before: int = -1
-    """The offset at the time that trends compare with, or -1 if it is unknown."""
-    is_pending: bool = False
-    """Whether an open transaction has the next offset."""
-    complete_count: int | None = None
-    """Only in a share group, where `offset` is the start offset: the later records that are never delivered again."""
-
-    @property
-    def progress(self) -> int:
-        """The number of offsets that the group has finished with. `offset_before` is an earlier value of it."""
-        return self.offset + (self.complete_count or 0)
-
-    def lag(self, log_start: int, high_watermark: int) -> int:
-        """Return the records that are left. A stored start offset follows the log's start only when it is loaded."""
-        return max(
-            high_watermark - (self.progress if self.complete_count is None else max(self.progress, log_start)), 0
-        )
-
-
 SharePositions = dict[str, list[PositionState]]
 """The positions that the share coordinators of one node store, by group. Other nodes may coordinate the groups."""
 
@@ -89,7 +64,7 @@ class GroupState(Struct, frozen=True, array_like=True):
     members: int
     positions: list[PositionState]
     retries: int = 0
-    """How many records wait for a retry."""
+    """How many records are in the retry logs."""
     is_outage: bool = False
     """Whether the group's handlers fail for many keys."""
     subscribed: list[str] = []
@@ -104,6 +79,7 @@ class CollectedGroups(NamedTuple):
     groups: list[GroupState]
     left_out: int
     share_positions: SharePositions
+    hosted: HostedGroups
 
 
 class GroupReport(Struct, frozen=True, array_like=True):
@@ -118,6 +94,8 @@ class GroupReport(Struct, frozen=True, array_like=True):
     """The topics of a share group."""
     subscribed: Sequence[str] = ()
     """The topics that the members of a consumer group read."""
+    work: Sequence[PartitionWork] = ()
+    """In a queue, the `PositionState.work` of each position."""
 
 
 class NodeReport(Struct, frozen=True, array_like=True):
@@ -129,10 +107,19 @@ class NodeReport(Struct, frozen=True, array_like=True):
     dropped: int = 0
     """How many groups did not fit into the report."""
     share_positions: SharePositions = {}
+    hosted: HostedGroups = {}
+    dead_letters: dict[str, int | None] = {}
+    """The dead letters that wait, by the topics that it leads."""
+    jobs: Sequence[Job] = ()
+    pulls_end_in_ms: int | None = None
+    """This and `jobs` are only in the report of a single group. See `QueueHost`."""
 
 
 class GetNodeReport(Struct, frozen=True, tag="report"):
     """Request a NodeReport."""
+
+    group: str | None = None
+    """Leave out all other groups. An earlier release reports them anyway."""
 
 
 class GetScrapeAge(Struct, frozen=True, tag="scraped"):
@@ -162,6 +149,22 @@ ASK_REPORTER: RpcMethod[ReporterQuery, ReporterReply] = RpcMethod(
 """Sent to any node."""
 
 
+class QueueHost(Protocol):
+    """Reads groups for the clients of Consume and Pull."""
+
+    async def hosted_work(self, group: str | None) -> HostedGroups:
+        """Return the work of one group, or with None of all."""
+        ...
+
+    async def hosted_jobs(self, group: str) -> list[Job]:
+        """Return the oldest jobs that clients have got from this node."""
+        ...
+
+    def pulls_end_in_ms(self, group: str) -> int | None:
+        """Return when the member for Pull leaves the group unless a worker calls; None while a pull waits."""
+        ...
+
+
 class Reporter:
     """Reports the state of this node, in steps that yield to the event loop."""
 
@@ -172,9 +175,14 @@ class Reporter:
         coordinators: Coordinators,
         share_coordinators: CoordinatorRuntime[ShareCoordinator],
         metadata: Metadata,
+        queues: QueueHost,
+        clock: Clock,
     ) -> None:
         self.node_id = node_id
         self.scrapes = ScrapeTimes()
+        self.dead_letters = DeadLetterCounts(replicas)
+        self._queues = queues
+        self._clock = clock
         self._replicas = replicas
         self._coordinators = coordinators
         self._share_coordinators = share_coordinators
@@ -183,32 +191,53 @@ class Reporter:
     async def handle_rpc(self, query: ReporterQuery) -> ReporterReply:
         """Answer another node."""
         match query:
-            case GetNodeReport():
-                return ReporterReply(report=await self.report())
+            case GetNodeReport(group):
+                return ReporterReply(report=await self.report(group))
             case GetScrapeAge():
                 return ReporterReply(scrape_age_s=self.scrapes.ago_s(asyncio.get_running_loop().time()))
             case GetRecordTimestamps(positions):
                 return ReporterReply(next_records=await self._next_records(positions))
 
-    async def report(self) -> NodeReport:
-        """Return the partitions that this node leads and the groups that it coordinates."""
+    async def report(self, only: str | None = None) -> NodeReport:
+        """Return the partitions that this node leads and the groups that it coordinates, or `only` one group."""
+        dead_letters = await self.dead_letters.count_waiting(DEAD_LETTER_READS, only)
         partitions = [_led(partition) async for partition in in_slices(list(self._replicas.led()))]
-        groups, left_out, share_positions = await self.collect_groups(lambda _topic, _group: ())
+        groups, left_out, share_positions, hosted = await self.collect_groups(lambda _topic, _group: (), only)
         reports = []
         async for group in in_slices(groups, 10):
             positions = [
                 CommittedPosition(at.topic, at.partition, at.offset) async for at in in_slices(group.positions)
             ]
-            topics = (group.subscribed, ()) if group.is_share else ((), group.subscribed)
+            shared, read = (group.subscribed, ()) if group.is_share else ((), group.subscribed)
+            work = [at.work for at in group.positions if at.work is not None]
             reports.append(
-                GroupReport(group.group, group.members, tuple(positions), group.retries, group.is_outage, *topics)
+                GroupReport(
+                    group.group, group.members, tuple(positions), group.retries, group.is_outage, shared, read, work
+                )
             )
-        return NodeReport(self.node_id, tuple(partitions), tuple(reports), left_out, share_positions)
+        report = NodeReport(
+            self.node_id, tuple(partitions), tuple(reports), left_out, share_positions, hosted, dead_letters
+        )
+        if only is None:
+            return report
+        jobs = oldest_jobs([*await self._queues.hosted_jobs(only), *await self._jobs_of_handlers(only)])
+        return replace(report, jobs=jobs, pulls_end_in_ms=self._queues.pulls_end_in_ms(only))
 
-    async def collect_groups(self, earlier_offsets: EarlierOffsets) -> CollectedGroups:
-        """Return the groups that this node coordinates, and the positions of share groups that it stores."""
+    async def _jobs_of_handlers(self, group: str) -> list[Job]:
+        jobs: list[Job] = []
+        for coordinator, _ in coordinated_groups(self._coordinators.shards(), group):
+            topics = coordinator.groups.kind_of(group).subscribed_topics(group)
+            async for (topic, partition), at in in_slices(list(coordinator.offsets.of(group).items()), 10):
+                calls = calls_in(at.metadata) if topic in topics else ()
+                jobs = oldest_jobs(
+                    [*jobs, *(Job(topic, partition, offset, nth, at_ms) for at_ms, offset, nth in calls)]
+                )
+        return jobs
+
+    async def collect_groups(self, earlier_offsets: EarlierOffsets, only: str | None = None) -> CollectedGroups:
+        """Return the groups that this node coordinates or reads, and the positions of share groups that it stores."""
         groups, entries, left_out = [], 0, 0
-        async for coordinator, group in in_slices(coordinated_groups(self._coordinators.shards()), 10):
+        async for coordinator, group in in_slices(coordinated_groups(self._coordinators.shards(), only), 10):
             if entries > POSITIONS_MAX:
                 left_out += 1
                 continue
@@ -216,41 +245,51 @@ class Reporter:
             entries += 1 + len(group) // 100 + len(groups[-1].positions) + len(groups[-1].subscribed)
         share_positions: SharePositions = {}
         earlier_offsets = cache(earlier_offsets)
-        async for group, position in self.share_positions():
+        async for group, position in self.share_positions(only):
             if entries > POSITIONS_MAX:
                 # The lag in the other partitions is shown as unknown.
                 break
             entries += 1 if group in share_positions else 2 + len(group) // 100
             earlier = offset_in(earlier_offsets(position.topic, group), position.partition)
             share_positions.setdefault(group, []).append(replace(position, offset_before=earlier))
-        return CollectedGroups(groups, left_out, share_positions)
+        return CollectedGroups(groups, left_out, share_positions, await self._queues.hosted_work(only))
 
-    async def share_positions(self) -> AsyncIterator[tuple[str, PositionState]]:
+    async def share_positions(self, only: str | None = None) -> AsyncIterator[tuple[str, PositionState]]:
         """Yield the group and the position of each snapshot that this node stores for an existing topic."""
         for shard in self._share_coordinators.shards():
             snapshots = list(shard.machine.snapshots.items()) if shard.is_loaded else []
             async for (group, topic_id, number), snapshot in in_slices(snapshots, 10):
-                if (topic := self._metadata.image.topics_by_id.get(topic_id)) is not None:
+                if only in (None, group) and (topic := self._metadata.image.topics_by_id.get(topic_id)) is not None:
                     position = topic.name, number, snapshot.start_offset, snapshot.written_wall_ms
-                    yield group, PositionState(*position, complete_count=snapshot.complete_count)
+                    given_up = () if only is None else snapshot.given_up
+                    yield group, PositionState(*position, complete_count=snapshot.complete_count, given_up=given_up)
 
     async def _group(self, coordinator: Coordinator, group: str, earlier_offsets: EarlierOffsets) -> GroupState:
         before: dict[str, Sequence[float]] = {}
         positions, summaries = [], []
         pending = coordinator.offsets.unstable(group)
-        async for (topic, partition), at in in_slices(list(coordinator.offsets.of(group).items())):
+        kind = coordinator.groups.kind_of(group)
+        members, state = kind.member_count(group), described(coordinator, group).state
+        image, topics = self._metadata.image, kind.subscribed_topics(group)
+        commits = list(coordinator.offsets.of(group).items())
+        is_queue = any(not is_reset(at.offset, at.metadata) for _, at in commits if at.metadata)
+        async for (topic, partition), at in in_slices(commits, 10 if is_queue else SLICE):
             if topic not in before:
                 before[topic] = earlier_offsets(topic, group)
             earlier = offset_in(before[topic], partition)
+            finished = work = None
+            if is_queue:
+                finished = finished_count(at.offset, at.metadata)
+                work = work_in(at.offset, at.metadata) or PartitionWork(at.offset, oldest=at.offset)
+                if topic not in topics:
+                    work = without_owner(work, self._clock.wall_ms())
+            is_pending = (topic, partition) in pending
             positions.append(
-                PositionState(topic, partition, at.offset, at.committed_wall_ms, earlier, (topic, partition) in pending)
+                PositionState(topic, partition, at.offset, at.committed_wall_ms, earlier, is_pending, finished, work)
             )
             if at.metadata:
                 summaries.append(retry_summary.read(at.metadata))
-        retries, state = retry_summary.total(summaries), described(coordinator, group).state
-        kind = coordinator.groups.kind_of(group)
-        members = kind.member_count(group)
-        image, topics = self._metadata.image, kind.subscribed_topics(group)
+        retries = retry_summary.total(summaries)
         if (share := coordinator.groups.share.groups.get(group)) is not None:
             topics |= {topic.name for key, topic in share.committed.topics.items() if key in image.topics_by_id}
         return GroupState(
@@ -274,8 +313,10 @@ class Reporter:
         return [await _next_record(led.get((at.topic, at.partition)), at.offset, reads) for at in positions[:AGES_MAX]]
 
 
-def coordinated_groups(shards: list[CoordinatorShard[Coordinator]]) -> Iterator[tuple[Coordinator, str]]:
-    """Yield each group of the shards that are loaded, with its coordinator."""
+def coordinated_groups(
+    shards: list[CoordinatorShard[Coordinator]], only: str | None = None
+) -> Iterator[tuple[Coordinator, str]]:
+    """Yield each group of the shards that are loaded, or `only` one, with its coordinator."""
     for shard in shards:
         try:
             coordinator = shard.require_loaded()
@@ -283,7 +324,13 @@ def coordinated_groups(shards: list[CoordinatorShard[Coordinator]]) -> Iterator[
             # The shard is loading or moving to another node.
             continue
         for group in coordinator.group_ids():
-            yield coordinator, group
+            if only in (None, group):
+                yield coordinator, group
+
+
+def oldest_jobs(jobs: Iterable[Job]) -> list[Job]:
+    """Return the jobs that a list shows: those that have been in progress longest, oldest first."""
+    return nsmallest(CALLS_MAX, jobs, key=lambda job: (job.began_ms, job.topic, job.partition, job.offset))
 
 
 async def join_share_positions(group: str, reports: Iterable[SharePositions]) -> dict[tuple[str, int], PositionState]:

@@ -410,7 +410,13 @@ class Broker:
     def _make_reporting(self) -> None:
         """Create the parts that report measurements of this node and the cluster."""
         self.reporter = Reporter(
-            self.node_id, self.replicas, self.coordinators, self.shares.coordinators.runtime, self.metadata
+            self.node_id,
+            self.replicas,
+            self.coordinators,
+            self.shares.coordinators.runtime,
+            self.metadata,
+            self.messaging.queues,
+            self.clock,
         )
         self.survey = ClusterCollector(self.reporter, self.rpc, self.metadata, self.clock)
 

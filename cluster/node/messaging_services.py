@@ -10,6 +10,7 @@ from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
+from ottla.cluster.messaging.consumers.hosted_queues import HostedQueues
 from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.member_notifier import MemberNotifier
 from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
@@ -68,6 +69,7 @@ class MessagingServices:
         self.pulls = PullService(
             self.deliveries, broker.coordinators, broker.groups, broker.group_location, admin, rpc, authorizer
         )
+        self.queues = HostedQueues(dependencies, self.deliveries, self.pulls)
         self.retry_log_deleter = RetryLogDeleter(dependencies, broker.coordinators, admin)
         self.member_notifier = MemberNotifier(broker.coordinators, self.deliveries, rpc)
         broker.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)

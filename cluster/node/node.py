@@ -16,6 +16,7 @@ from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.handlers.admin.service import BackupServices, GrpcAdmin, TransactionServices
+from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
@@ -417,6 +418,7 @@ def grpc_services(
         broker.transactions.service,
         broker.advertised_metadata,
         broker.group_admin,
+        GrpcQueues(broker.survey, broker.messaging.queues, broker.authorizer),
     )
     publish = GrpcPublish(
         broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease

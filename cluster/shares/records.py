@@ -29,18 +29,22 @@ _KEY_END = struct.Struct(">16si")
 _VALUE_START = struct.Struct(">hiiiqqq")
 _BATCH = struct.Struct(">qqbhx")
 _EPOCH = struct.Struct(">iq")
+_OFFSET = struct.Struct(">q")
+GIVEN_UP_MAX = 10
 
 
 class _TaggedFields(KafkaMessage):
     complete_count: int = -1
     epochs: bytes = b""
     owner: str = ANONYMOUS
+    given_up: bytes = b""
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("complete_count", "int32", 0, 0, tag=0),  # KIP-1226
         # Kafka does not have these tags, and its tools skip them.
         Field("epochs", "bytes", 0, 0, tag=100),
         Field("owner", "string", 0, 0, tag=101),
+        Field("given_up", "bytes", 0, 0, tag=102),
     )
 
 
@@ -101,6 +105,8 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
     """The latest leader epochs of that leader's log, each with its first offset."""
     owner: str = ANONYMOUS
     """The principal that has created the group, for its part of the coordinator's limit."""
+    given_up: Sequence[int] = ()
+    """The latest offsets that have reached the delivery limit, for people. An earlier release drops the list."""
 
     @property
     def complete_count(self) -> int:
@@ -118,7 +124,13 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
             for batch in self.batches
             if batch.first_offset < end_offset
         ]
-        return replace(self, start_offset=min(self.start_offset, end_offset), batches=batches)
+        given_up = tuple(offset for offset in self.given_up if offset < end_offset)
+        return replace(self, start_offset=min(self.start_offset, end_offset), batches=batches, given_up=given_up)
+
+    def with_given_up(self, ranges: Sequence[range]) -> "ShareSnapshot":
+        """Return the state after these offsets have reached the delivery limit."""
+        offsets = (*self.given_up, *(offset for each in ranges for offset in each[-GIVEN_UP_MAX:]))
+        return replace(self, given_up=offsets[-GIVEN_UP_MAX:])
 
     @property
     def end_offset(self) -> int:
@@ -134,6 +146,7 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
             complete_count=min(self.complete_count, INT32_MAX),
             epochs=b"".join(starmap(_EPOCH.pack, self.epochs)),
             owner=self.owner,
+            given_up=b"".join(map(_OFFSET.pack, self.given_up)),
         )
         return bytes(value + encode(tagged_fields, 0, flexible=True))
 
@@ -172,7 +185,8 @@ def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSna
         tagged_fields = decode(_TaggedFields, 0, True, memoryview(value)[batches_end:])
         epochs = list(_EPOCH.iter_unpack(tagged_fields.epochs))
         snapshot = ShareSnapshot(*_VALUE_START.unpack_from(value)[1:])
-        snapshot = replace(snapshot, batches=batches, epochs=epochs, owner=tagged_fields.owner)
+        given_up = tuple(offset for (offset,) in _OFFSET.iter_unpack(tagged_fields.given_up))
+        snapshot = replace(snapshot, batches=batches, epochs=epochs, owner=tagged_fields.owner, given_up=given_up)
     except (WireError, struct.error, ValueError, IndexError) as error:
         raise CoordinatorNotAvailableError(f"a record of {SHARE_STATE_TOPIC} cannot be read: {error}") from None
     return SharePartitionKey(group_id, UUID(bytes=topic_id), partition), snapshot

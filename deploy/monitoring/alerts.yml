@@ -110,7 +110,10 @@ groups:
 
       - alert: OttlaGroupIsBehind
         # The metric is missing for one scrape interval when another node takes over its export.
-        expr: max_over_time(kafka_consumergroup_group_max_lag_seconds[2m]) > 600
+        # A long job holds nothing up while no other one is ready.
+        expr: >-
+          max_over_time(kafka_consumergroup_group_max_lag_seconds[2m]) > 600
+          unless on (group) label_replace(max_over_time(ottla_consumergroup_ready[2m]) == 0, "group", "$1", "consumergroup", "(.*)")
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -120,7 +123,7 @@ groups:
         expr: increase(ottla_share_over_delivery_limit_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A share group has given up records at its delivery limit: the log of {{ $labels.instance }} names them"
+          summary: "A share group has given up records at its delivery limit: `ottla groups describe --all-groups` lists the latest"
 
       - alert: OttlaTransactionIsOld
         expr: ottla_transactions_oldest_age_seconds > 600
@@ -153,6 +156,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Records of group {{ $labels.consumergroup }} have waited for retries for at least 20 minutes: `ottla retries list {{ $labels.consumergroup }}` says why"
+
+      - alert: OttlaJobIsOld
+        expr: max_over_time(ottla_consumergroup_oldest_job_age_seconds[2m]) > 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of group {{ $labels.consumergroup }} is unfinished after {{ $value | humanizeDuration }}: `ottla groups describe {{ $labels.consumergroup }}` says why"
+
+      - alert: OttlaDeadLettersWait
+        expr: max_over_time(ottla_consumergroup_dead_letters[2m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Dead letters of group {{ $labels.consumergroup }} wait for a decision: `ottla dead-letters list {{ $labels.consumergroup }}` says why"
 
       # This metric is one of apps: `ottla run --http`.
       - alert: OttlaDeadLetters

@@ -166,6 +166,7 @@ class ChaosRun:
             self.phase, self.ready_at = "injecting faults", self.recorder.now()
             self.recorder.record(ClientsReady(self.ready_at))
             await self._inject_faults(tasks)
+            await self._check_queue_counts()
             self.phase = "reading the log"
             if self._transactions is not None:
                 await self._transactions.finish_transactions(tasks, self.scenario.guarantees.recovery_seconds)
@@ -173,6 +174,7 @@ class ChaosRun:
             if self._counters is not None:
                 await self._counters.finish_counters(self.scenario.guarantees.recovery_seconds)
             await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
+            await self._check_queue_counts()
             if self._shares is not None:
                 await self._shares.finish_shares(self.scenario.guarantees.recovery_seconds)
             if self._app is not None:
@@ -217,6 +219,10 @@ class ChaosRun:
             raise ChaosError("the state of the nodes is unknown, so the log was not read")
         if disturbing is not None:
             disturbing.cancel()
+
+    async def _check_queue_counts(self) -> None:
+        if self.scenario.simulator is not None and isinstance(self._target, SimulatedTarget):
+            await self.clients.check_queue_counts(self.scenario.guarantees.recovery_seconds)
 
     def _retry_logs(self) -> list[str]:
         return [topic_names.retry_log(group, self._topic) for group in sorted(self.clients.groups)]

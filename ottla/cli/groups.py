@@ -73,7 +73,13 @@ def list_(
         common.print_table(
             ["GROUP", "TYPE", "STATE", "PROTOCOL", "RETRIES"],
             [
-                (listed.group_id, listed.type, listed.state, listed.protocol_type or "-", retries)
+                (
+                    listed.group_id,
+                    listed.type,
+                    listed.state,
+                    listed.protocol_type or "-",
+                    "unknown" if retries is None else retries,
+                )
                 for listed, retries in listings
             ],
         )
@@ -82,14 +88,14 @@ def list_(
             echo(as_line(listed.group_id))
 
 
-async def _retries(admin: Any, group: str) -> int:
-    """Return how many records of a group wait for a retry, according to its commits."""
-    from ottla.retries.core import retry_summary
+async def _retries(admin: Any, group: str) -> int | None:
+    """Return how many jobs of a group wait for a retry, or None if that is unknown."""
+    from ottla.client.group_survey import is_queue
 
-    offsets = (await admin.group_offsets(group)).values()
-    return retry_summary.total(
-        retry_summary.read(committed.metadata) for committed in offsets if committed is not None
-    ).waiting
+    if not is_queue(await admin.group_offsets(group)):
+        return 0
+    figures = (await admin.describe_queue(group)).figures
+    return figures.retries if figures.HasField("retries") else None
 
 
 @app.command()
@@ -115,6 +121,8 @@ def describe(
 ) -> None:
     """Show offsets, lag and members of groups, and why a group is not making progress.
 
+    For Consume, Pull and handlers, it also counts the jobs, and lists the oldest of those in progress.
+
     Example: ottla groups describe billing
     """
     from ottla.cli.groups_output import as_json, print_group
@@ -129,7 +137,11 @@ def describe(
     async def work() -> list[Any]:
         async with Admin(bootstrap) as admin:
             first = [await survey(admin, name, now_ms()) for name in await names(admin, group)]
-            lagging = [facts for facts in first if facts.lag and facts.state == STABLE]
+            lagging = [
+                facts
+                for facts in first
+                if facts.state == STABLE and any(each.is_waited_for for each in facts.partitions)
+            ]
             if not lagging or sample_s <= 0:
                 return [(facts, diagnose(facts)) for facts in first]
             await asyncio.sleep(sample_s)

@@ -3,9 +3,13 @@
 from collections.abc import Sequence
 from typing import Any
 
+from msgspec.structs import asdict
+
 from ottla.cli.terminal import as_line, echo
-from ottla.client.group_description import GroupDescription, MemberDescription, PartitionDescription
+from ottla.client.group_description import GroupDescription, MemberDescription, PartitionDescription, QueueDescription
 from ottla.client.records import TopicPartition
+
+KEY_SHOWN = 40
 
 
 def print_group(facts: GroupDescription, why: list[str], part: str, *, verbose: bool) -> None:
@@ -18,6 +22,8 @@ def print_group(facts: GroupDescription, why: list[str], part: str, *, verbose: 
         _start_offsets(facts, verbose=verbose)
     else:
         _offsets(facts, verbose=verbose)
+        if facts.queue is not None:
+            _queue(facts.queue)
     for sentence in why:
         echo(as_line(f"{facts.group_id}: {sentence}"))
     echo("")
@@ -37,7 +43,7 @@ def _state(facts: GroupDescription) -> None:
                 *((facts.epoch, facts.assignment_epoch) if facts.is_consumer else ()),
                 len(facts.members),
                 facts.known_lag,
-                facts.retries.waiting,
+                _figure(facts.waiting_for_retry),
             )
         ],
     )
@@ -76,6 +82,42 @@ def _offsets(facts: GroupDescription, *, verbose: bool) -> None:
             for partition in facts.partitions
         ],
     )
+
+
+def _queue(queue: QueueDescription) -> None:
+    figures = queue.figures
+    counts = figures.ready, figures.in_progress, figures.retries, queue.dead_letters
+    echo("")
+    _columns(
+        ["READY", "IN-PROGRESS", "WAITING-FOR-RETRY", "DEAD-LETTERS", "OLDEST-UNFINISHED"],
+        [(*map(_figure, counts), _figure(figures.oldest_job_s, "{:.0f} s"))],
+    )
+    echo("")
+    if not queue.jobs:
+        return
+    is_part = (figures.in_progress or 0) > len(queue.jobs)
+    echo(f"The {len(queue.jobs)} oldest jobs in progress:" if is_part else "Jobs in progress, oldest first:")
+    _columns(
+        ["TOPIC", "PARTITION", "OFFSET", "KEY", "DELIVERY", "USER", "HOST", "TIME-LEFT"],
+        [
+            (
+                job.topic,
+                job.partition,
+                job.offset,
+                None if job.key is None else job.key[:KEY_SHOWN].decode(errors="backslashreplace"),
+                job.delivery,
+                job.principal or None,
+                job.host or None,
+                None if job.time_left_ms is None else f"{job.time_left_ms / 1000:.0f} s",
+            )
+            for job in queue.jobs
+        ],
+    )
+    echo("")
+
+
+def _figure(value: float | None, form: str = "{}") -> str:
+    return "unknown" if value is None else form.format(value)
 
 
 def _start_offsets(facts: GroupDescription, *, verbose: bool) -> None:
@@ -163,7 +205,8 @@ def as_json(facts: GroupDescription, why: list[str]) -> dict[str, Any]:
         "assignment_epoch": _known(facts.assignment_epoch),
         "coordinator": facts.coordinator,
         "lag": facts.known_lag,
-        "retries": facts.retries.waiting,
+        "retries": facts.waiting_for_retry,
+        "queue": None if facts.queue is None else _queue_as_json(facts.queue),
         "next_retry_ms": facts.retries.due_ms or None,
         "outage": facts.retries.is_outage,
         "why": why,
@@ -185,6 +228,18 @@ def as_json(facts: GroupDescription, why: list[str]) -> dict[str, Any]:
     }
 
 
+def _queue_as_json(queue: QueueDescription) -> dict[str, Any]:
+    jobs = [
+        job._asdict()
+        | {
+            "key": None if job.key is None else job.key.decode(errors="backslashreplace"),
+            "principal": job.principal or None,
+        }
+        for job in queue.jobs
+    ]
+    return {**asdict(queue.figures), "dead_letters": queue.dead_letters, "jobs": jobs}
+
+
 def _names(partitions: Sequence[TopicPartition]) -> list[str]:
     return [f"{topic}-{partition}" for topic, partition in partitions]
 
@@ -198,6 +253,8 @@ def _partition(partition: PartitionDescription) -> dict[str, Any]:
         "start": _known(partition.start),
         "end": _known(partition.end),
         "lag": partition.lag,
+        "queue": None if partition.queue is None else asdict(partition.queue),
+        "given_up": list(partition.given_up),
         "transaction": None if partition.waits_for is None else partition.waits_for._asdict(),
         "leader": _known(partition.leader),
         "member_id": partition.member.member_id if partition.member is not None else None,

@@ -402,6 +402,26 @@ class Admin:
         )
         return reply.groups[0]
 
+    async def describe_queue(self, group_id: str) -> groups_pb2.DescribeQueueResponse:
+        """Return how many jobs of a group are ready, in progress, waiting for a retry or dead, and who has which.
+
+        A figure that is unknown at the moment is absent.
+
+        Args:
+            group_id: The id of the group.
+        """
+        request = groups_pb2.DescribeQueueRequest(group_id=group_id)
+        self._view.check_cluster()
+        try:
+            return await self._view.ask_groups(
+                lambda stub, timeout: stub.DescribeQueue(request, timeout=timeout), timeout_s=MAX_WAIT_S
+            )
+        except grpc.aio.AioRpcError as error:
+            if error.code() is grpc.StatusCode.UNIMPLEMENTED:
+                # This node of a cluster that is being upgraded knows no figure yet.
+                return groups_pb2.DescribeQueueResponse()
+            raise BrokerError.of_call(error) from error
+
     async def delete_group(self, group_id: str) -> dict[str, str]:
         """Delete a group without members, with its offsets and the retry logs in which nothing waits.
 

@@ -4,6 +4,7 @@ from collections import Counter
 from typing import NamedTuple
 
 from ottla.client.records import TopicPartition
+from ottla.retries.core.queue_figures import QueueFigures
 from ottla.retries.core.retry_summary import RetrySummary, total
 
 SHARE = "share"
@@ -39,6 +40,28 @@ class TransactionDescription(NamedTuple):
     hanging: bool
 
 
+class JobDescription(NamedTuple):
+    """A job in progress. The fields are those of `ottla.v1.JobInProgress`, with None for an absent one."""
+
+    topic: str
+    partition: int
+    offset: int
+    key: bytes | None
+    delivery: int
+    principal: str
+    host: str
+    time_left_ms: int | None
+
+
+class QueueDescription(NamedTuple):
+    """The jobs of a group that uses Consume, Pull or handlers. None is unknown."""
+
+    figures: QueueFigures = QueueFigures()
+    dead_letters: int | None = None
+    jobs: tuple[JobDescription, ...] = ()
+    """The oldest of those in progress."""
+
+
 class PartitionDescription(NamedTuple):
     """A partition that the group reads or has read. A number that is missing or unknown is -1."""
 
@@ -62,14 +85,31 @@ class PartitionDescription(NamedTuple):
     waits_for: TransactionDescription | None = None
     """The transaction that begins at `next_record`, or that has the group's next offset."""
     complete_count: int = 0
-    """The records after the start offset that a share group never delivers again."""
+    """The records after `committed` that a queue or a share group has finished."""
+    queue: QueueFigures | None = None
+    queue_lag: int | None = None
+    """The lag as the cluster has measured it together with `queue`."""
+    given_up: tuple[int, ...] = ()
+    """The latest offsets that a share group has given up at its delivery limit."""
 
     @property
-    def lag(self) -> int | None:
+    def offset_lag(self) -> int | None:
         """Return the records between the committed offset and the end, or None if one of them is unknown."""
         if self.committed < 0 or self.end < 0:
             return None
-        return 0 if self.next_record >= self.end else max(self.end - self.committed - self.complete_count, 0)
+        return 0 if self.next_record >= self.end else max(self.end - self.committed, 0)
+
+    @property
+    def lag(self) -> int | None:
+        """Return `offset_lag` without the finished records."""
+        if self.queue_lag is not None:
+            return self.queue_lag
+        return None if self.offset_lag is None else max(self.offset_lag - self.complete_count, 0)
+
+    @property
+    def is_waited_for(self) -> bool:
+        """Return whether records wait for a consumer. A job that a worker has does not."""
+        return bool(self.lag) and (self.queue is None or self.queue.ready != 0)
 
 
 class GroupDescription(NamedTuple):
@@ -90,6 +130,8 @@ class GroupDescription(NamedTuple):
     """The group epoch of a KIP-848 group, otherwise -1."""
     assignment_epoch: int = -1
     """The epoch of a KIP-848 group's target assignment, otherwise -1."""
+    queue: QueueDescription | None = None
+    """None unless the group uses Consume, Pull or handlers."""
 
     @property
     def is_consumer(self) -> bool:
@@ -108,8 +150,13 @@ class GroupDescription(NamedTuple):
 
     @property
     def retries(self) -> RetrySummary:
-        """Return what waits for a retry in all partitions. It is not part of the lag."""
+        """Return what the retry logs of all partitions have. It is not part of the lag."""
         return total(partition.retries for partition in self.partitions)
+
+    @property
+    def waiting_for_retry(self) -> int | None:
+        """Return how many jobs wait for a retry, or None if that is unknown."""
+        return self.retries.waiting if self.queue is None else self.queue.figures.retries
 
     @property
     def lag(self) -> int:

@@ -28,6 +28,8 @@ def findings(group: GroupDescription, earlier: GroupDescription | None) -> list[
         lambda: _reconciling(group),
         lambda: _open_transactions(group),
         lambda: _retrying(group),
+        lambda: _dead_letters(group),
+        lambda: _unknown_jobs(group),
         lambda: _gone_topics(group),
         lambda: _leaderless(group),
         lambda: _beyond_end(group),
@@ -44,6 +46,7 @@ def findings(group: GroupDescription, earlier: GroupDescription | None) -> list[
             lambda: _open_transactions(group),
             lambda: _leaderless(group),
             lambda: _share_partitions(group),
+            lambda: _given_up(group),
             lambda: progress_findings(group, earlier),
             lambda: _at_the_end(group),
         ]
@@ -151,19 +154,39 @@ def _transaction_text(transaction: TransactionDescription) -> str:
 
 
 def _retrying(group: GroupDescription) -> Iterable[str]:
-    waiting, due_ms, is_outage = group.retries
-    if not waiting:
-        return
+    in_retry_log, due_ms, is_outage = group.retries
+    waiting = group.waiting_for_retry
     when = f", the next in {_span(due_ms - group.now_ms)}" if due_ms > group.now_ms else ""
-    yield (
-        f"{counted(waiting, 'record is', 'records are')} waiting for a retry{when}: "
-        f"`ottla retries list {group.group_id}` says why."
-    )
+    why = f": `ottla retries list {group.group_id}` says why" if in_retry_log else ""
+    if waiting:
+        yield f"{counted(waiting, 'record is', 'records are')} waiting for a retry{when}{why}."
     if is_outage:
         yield (
             "Its handlers are failing for many keys. This is treated as an outage: they pause, and attempts do not "
             "count."
         )
+
+
+def _dead_letters(group: GroupDescription) -> Iterable[str]:
+    if group.queue is not None and (count := group.queue.dead_letters):
+        yield f"The group has {counted(count, 'dead letter')}: `ottla dead-letters list {group.group_id}` says why."
+
+
+def _unknown_jobs(group: GroupDescription) -> Iterable[str]:
+    if unknown := [each for each in group.partitions if each.queue is not None and each.queue.in_progress is None]:
+        yield (
+            f"The jobs in {_named(unknown)} are unknown until a member reports them, as after a failover. Nodes and "
+            "apps before release 0.6 report none."
+        )
+
+
+def _given_up(group: GroupDescription) -> Iterable[str]:
+    for partition in group.partitions:
+        if offsets := ", ".join(map(str, partition.given_up)):
+            yield (
+                f"{_name(partition.topic_partition)}: the latest offsets that were given up at the delivery limit are "
+                f"{offsets}. Their records stay in the topic."
+            )
 
 
 def _gone_topics(group: GroupDescription) -> Iterable[str]:
@@ -255,15 +278,10 @@ def _never_committed(group: GroupDescription) -> Iterable[str]:
 
 def progress_findings(group: GroupDescription, earlier: GroupDescription | None) -> Iterable[str]:
     """Yield those sentences of `findings` that say how fast the group commits, or that it does not."""
-    if group.state != "Stable" or not any(
-        partition.lag and partition.waits_for is None for partition in group.partitions
-    ):
+    behind = [partition for partition in group.partitions if partition.is_waited_for and partition.waits_for is None]
+    if group.state != "Stable" or not behind:
         return
-    stuck = [
-        partition
-        for partition in group.partitions
-        if partition.member is not None and partition.lag and partition.waits_for is None
-    ]
+    stuck = [partition for partition in behind if partition.member is not None]
     if earlier is not None and group.now_ms > earlier.now_ms:
         before = {partition.topic_partition: partition.committed for partition in earlier.partitions}
         stuck = [partition for partition in stuck if before.get(partition.topic_partition) == partition.committed]
@@ -317,6 +335,8 @@ def _unmoved(group: GroupDescription, seconds: float, arrived: float) -> str:
             f"{_waits(group)}, and none was acknowledged within {seconds:.0f} s: the members are processing their "
             "records, release them, or do not poll. A record is delivered again when its lock expires."
         )
+    if group.queue is not None:
+        return f"{_waits(group)}, and none was finished within {seconds:.0f} s."
     observation = f"{_waits(group)}, {arrived:.0f} per second arrive, and nothing was committed within {seconds:.0f} s"
     why = "processing their records, paused, or do not commit"
     if seconds > COMMITS_EVERY_S:
@@ -340,11 +360,18 @@ def _idle_members(group: GroupDescription) -> Iterable[str]:
 
 def _at_the_end(group: GroupDescription) -> Iterable[str]:
     known = [partition for partition in group.partitions if partition.lag is not None]
+    if group.queue is not None and (group.queue.figures.in_progress or group.waiting_for_retry):
+        return
     if group.state == "Stable" and known and len(known) == len(group.partitions) and not group.lag:
         yield "The group has no lag."
 
 
 def _waits(group: GroupDescription) -> str:
+    if group.queue is not None:
+        ready, in_progress = group.queue.figures.ready, group.queue.figures.in_progress
+        if ready is None or in_progress is None:
+            return f"{counted(group.lag, 'job is', 'jobs are')} ready or in progress"
+        return f"{counted(ready, 'job is', 'jobs are')} ready, {in_progress} in progress"
     count = sum(bool(partition.lag) for partition in group.partitions)
     return f"{counted(group.lag, 'record is', 'records are')} waiting in {counted(count, 'partition')}"
 

@@ -8,14 +8,19 @@ from ottla.client.errors import BrokerError
 from ottla.client.group_description import (
     SHARE,
     GroupDescription,
+    JobDescription,
     MemberDescription,
     PartitionDescription,
+    QueueDescription,
     TransactionDescription,
 )
 from ottla.client.offsets import OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.retries.core import retry_summary
+from ottla.retries.core.finished_offsets import is_reset
+from ottla.retries.core.partition_work import finished_count
+from ottla.retries.core.queue_figures import QueueFigures
 from ottla.v1 import admin_pb2, groups_pb2
 
 KIP_848 = "consumer"
@@ -37,7 +42,7 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupDescription:
     group_partitions = sorted({*committed, *readers})
     coordinator = await admin.coordinator(group_id)
     positions = await partitions(admin, group_partitions, committed, {} if described.type == SHARE else readers)
-    return GroupDescription(
+    group = GroupDescription(
         group_id=group_id,
         state=described.state,
         kind=described.type,
@@ -49,6 +54,53 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupDescription:
         now_ms=now_ms,
         epoch=described.group_epoch if described.type == KIP_848 else -1,
         assignment_epoch=described.assignment_epoch if described.type == KIP_848 else -1,
+    )
+    if group.is_share or is_queue(committed):
+        return _with_queue(group, await admin.describe_queue(group_id))
+    return group
+
+
+def is_queue(committed: Mapping[TopicPartition, OffsetAndMetadata | None]) -> bool:
+    """Return whether a group's commits come from Consume, Pull or handlers."""
+    return any(not is_reset(position.offset, position.metadata) for position in committed.values() if position)
+
+
+def _with_queue(group: GroupDescription, queue: groups_pb2.DescribeQueueResponse) -> GroupDescription:
+    reported = {(each.topic, each.partition): each for each in queue.partitions}
+    positions, hosts = [], dict[tuple[str, int], str]()
+    for position in group.partitions:
+        report = reported.get(position.topic_partition, groups_pb2.QueuePartition())
+        if group.is_share:
+            positions.append(position._replace(given_up=tuple(report.given_up_offsets)))
+        else:
+            lag = report.lag if report.HasField("lag") and report.HasField("figures") else None
+            positions.append(position._replace(queue=_figures(report.figures), queue_lag=lag))
+        if position.member is not None:
+            hosts[position.topic_partition] = position.member.host.lstrip("/")
+    jobs = tuple(
+        JobDescription(
+            topic=job.topic,
+            partition=job.partition,
+            offset=job.offset,
+            key=job.key if job.HasField("key") else None,
+            delivery=job.delivery,
+            principal=job.principal,
+            host=job.host or hosts.get((job.topic, job.partition), ""),
+            time_left_ms=job.time_left_ms if job.HasField("time_left_ms") else None,
+        )
+        for job in queue.jobs
+    )
+    dead_letters = queue.dead_letters if queue.HasField("dead_letters") else None
+    described = None if group.is_share else QueueDescription(_figures(queue.figures), dead_letters, jobs)
+    return group._replace(partitions=tuple(positions), queue=described)
+
+
+def _figures(figures: groups_pb2.QueueFigures) -> QueueFigures:
+    return QueueFigures(
+        ready=figures.ready if figures.HasField("ready") else None,
+        in_progress=figures.in_progress if figures.HasField("in_progress") else None,
+        retries=figures.retries if figures.HasField("retries") else None,
+        oldest_job_s=figures.oldest_job_age_ms / 1000 if figures.HasField("oldest_job_age_ms") else None,
     )
 
 
@@ -82,10 +134,14 @@ async def partitions(
                 member=readers.get(topic_partition),
                 leader_epoch=-1 if position is None else position.leader_epoch,
                 retries=retry_summary.read("" if position is None else position.metadata),
-                complete_count=0 if position is None else position.complete_count,
+                complete_count=0 if position is None else _complete_count(position),
             )
         )
     return tuple(facts)
+
+
+def _complete_count(position: OffsetAndMetadata) -> int:
+    return position.complete_count or finished_count(position.offset, position.metadata)
 
 
 async def _with_transactions(

@@ -39,6 +39,7 @@ from ottla.retries.core.expiry import expires_at_ms
 from ottla.retries.core.finished_offsets import encode, is_reset
 from ottla.retries.core.handler_health import FAILING_KEYS, HandlerHealth
 from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
+from ottla.retries.core.partition_work import PartitionWork, RunningCall
 from ottla.retries.core.policy import Failure, Retry
 from ottla.retries.core.process_calls import PartitionCalls, ProcessCalls
 from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType
@@ -416,6 +417,14 @@ class Dispatcher:
     def count_unfinished(self, offsets: range) -> int:
         """Return how many offsets that were not fed yet are neither finished nor in the retry log."""
         return self._engine.count_unfinished(offsets)
+
+    def work(self, in_progress: set[int]) -> PartitionWork:
+        """Summarize the unfinished records, given the offsets of those that workers have."""
+        return self._engine.work(in_progress)
+
+    def running_call(self, offset: int) -> RunningCall:
+        """Describe the call of a running record."""
+        return self._engine.running_call(offset)
 
     @property
     def by_key(self) -> bool:

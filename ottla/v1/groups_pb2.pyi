@@ -955,6 +955,214 @@ class DescribeGroupsResponse(_message.Message):
 Global___DescribeGroupsResponse: _TypeAlias = DescribeGroupsResponse  # noqa: Y015
 
 @_typing.final
+class DescribeQueueRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_ID_FIELD_NUMBER: _builtins.int
+    group_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        group_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeQueueRequest: _TypeAlias = DescribeQueueRequest  # noqa: Y015
+
+@_typing.final
+class QueueFigures(_message.Message):
+    """The jobs of a group that uses Consume, Pull or handlers. Each unfinished job is in one of the three counts. A figure
+    is absent while it is unknown, as during a failover.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    READY_FIELD_NUMBER: _builtins.int
+    IN_PROGRESS_FIELD_NUMBER: _builtins.int
+    RETRIES_FIELD_NUMBER: _builtins.int
+    OLDEST_JOB_AGE_MS_FIELD_NUMBER: _builtins.int
+    ready: _builtins.int
+    """Jobs that wait for a worker, or for an earlier job of their key."""
+    in_progress: _builtins.int
+    """Jobs that a worker has."""
+    retries: _builtins.int
+    """Jobs that have failed and wait for their next delivery, and those behind them in the retry log."""
+    oldest_job_age_ms: _builtins.int
+    """The time since the oldest unfinished job was published; 0 if there is none."""
+    def __init__(
+        self,
+        *,
+        ready: _builtins.int | None = ...,
+        in_progress: _builtins.int | None = ...,
+        retries: _builtins.int | None = ...,
+        oldest_job_age_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_in_progress", b"_in_progress", "_oldest_job_age_ms", b"_oldest_job_age_ms", "_ready", b"_ready", "_retries", b"_retries", "in_progress", b"in_progress", "oldest_job_age_ms", b"oldest_job_age_ms", "ready", b"ready", "retries", b"retries"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_in_progress", b"_in_progress", "_oldest_job_age_ms", b"_oldest_job_age_ms", "_ready", b"_ready", "_retries", b"_retries", "in_progress", b"in_progress", "oldest_job_age_ms", b"oldest_job_age_ms", "ready", b"ready", "retries", b"retries"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__in_progress: _TypeAlias = _typing.Literal["in_progress"]  # noqa: Y015
+    _WhichOneofArgType__in_progress: _TypeAlias = _typing.Literal["_in_progress", b"_in_progress"]  # noqa: Y015
+    _WhichOneofReturnType__oldest_job_age_ms: _TypeAlias = _typing.Literal["oldest_job_age_ms"]  # noqa: Y015
+    _WhichOneofArgType__oldest_job_age_ms: _TypeAlias = _typing.Literal["_oldest_job_age_ms", b"_oldest_job_age_ms"]  # noqa: Y015
+    _WhichOneofReturnType__ready: _TypeAlias = _typing.Literal["ready"]  # noqa: Y015
+    _WhichOneofArgType__ready: _TypeAlias = _typing.Literal["_ready", b"_ready"]  # noqa: Y015
+    _WhichOneofReturnType__retries: _TypeAlias = _typing.Literal["retries"]  # noqa: Y015
+    _WhichOneofArgType__retries: _TypeAlias = _typing.Literal["_retries", b"_retries"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__in_progress) -> _WhichOneofReturnType__in_progress | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__oldest_job_age_ms) -> _WhichOneofReturnType__oldest_job_age_ms | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__ready) -> _WhichOneofReturnType__ready | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__retries) -> _WhichOneofReturnType__retries | None: ...
+
+Global___QueueFigures: _TypeAlias = QueueFigures  # noqa: Y015
+
+@_typing.final
+class QueuePartition(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    LAG_FIELD_NUMBER: _builtins.int
+    FIGURES_FIELD_NUMBER: _builtins.int
+    GIVEN_UP_OFFSETS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    partition: _builtins.int
+    lag: _builtins.int
+    """The unfinished records, without those in the retry log. Absent if it is unknown."""
+    @_builtins.property
+    def figures(self) -> Global___QueueFigures: ...
+    @_builtins.property
+    def given_up_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """In a share group: the latest offsets, at most 10, that were given up at the delivery limit. The last is the newest."""
+
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        lag: _builtins.int | None = ...,
+        figures: Global___QueueFigures | None = ...,
+        given_up_offsets: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "figures", b"figures", "lag", b"lag"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "figures", b"figures", "given_up_offsets", b"given_up_offsets", "lag", b"lag", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__lag: _TypeAlias = _typing.Literal["lag"]  # noqa: Y015
+    _WhichOneofArgType__lag: _TypeAlias = _typing.Literal["_lag", b"_lag"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__lag) -> _WhichOneofReturnType__lag | None: ...
+
+Global___QueuePartition: _TypeAlias = QueuePartition  # noqa: Y015
+
+@_typing.final
+class JobInProgress(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    DELIVERY_FIELD_NUMBER: _builtins.int
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
+    TIME_LEFT_MS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    partition: _builtins.int
+    offset: _builtins.int
+    key: _builtins.bytes
+    """The first 256 bytes. Absent if the record has no key, or if the client may not read the topic."""
+    delivery: _builtins.int
+    """1 for the first delivery."""
+    principal: _builtins.str
+    """The worker's user and address. They are empty for a handler: DescribeGroups has the partition's member."""
+    host: _builtins.str
+    time_left_ms: _builtins.int
+    """Only for Pull: the time until the lease ends."""
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        key: _builtins.bytes | None = ...,
+        delivery: _builtins.int = ...,
+        principal: _builtins.str = ...,
+        host: _builtins.str = ...,
+        time_left_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_time_left_ms", b"_time_left_ms", "key", b"key", "time_left_ms", b"time_left_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_time_left_ms", b"_time_left_ms", "delivery", b"delivery", "host", b"host", "key", b"key", "offset", b"offset", "partition", b"partition", "principal", b"principal", "time_left_ms", b"time_left_ms", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
+    _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    _WhichOneofReturnType__time_left_ms: _TypeAlias = _typing.Literal["time_left_ms"]  # noqa: Y015
+    _WhichOneofArgType__time_left_ms: _TypeAlias = _typing.Literal["_time_left_ms", b"_time_left_ms"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__time_left_ms) -> _WhichOneofReturnType__time_left_ms | None: ...
+
+Global___JobInProgress: _TypeAlias = JobInProgress  # noqa: Y015
+
+@_typing.final
+class DescribeQueueResponse(_message.Message):
+    """It is empty if the group does not exist or has no coordinator at the moment."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIGURES_FIELD_NUMBER: _builtins.int
+    DEAD_LETTERS_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    JOBS_FIELD_NUMBER: _builtins.int
+    PULL_MEMBER_LEAVES_IN_MS_FIELD_NUMBER: _builtins.int
+    dead_letters: _builtins.int
+    """The dead letters that wait for a decision. Absent if unknown, or if the client may not describe their topic."""
+    pull_member_leaves_in_ms: _builtins.int
+    """When the member that serves Pull leaves the group unless a worker calls again. Absent while a pull waits."""
+    @_builtins.property
+    def figures(self) -> Global___QueueFigures:
+        """Absent if the group is not known to use Consume, Pull or handlers."""
+
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueuePartition]: ...
+    @_builtins.property
+    def jobs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInProgress]:
+        """The 20 jobs that have been in progress longest, oldest first."""
+
+    def __init__(
+        self,
+        *,
+        figures: Global___QueueFigures | None = ...,
+        dead_letters: _builtins.int | None = ...,
+        partitions: _abc.Iterable[Global___QueuePartition] | None = ...,
+        jobs: _abc.Iterable[Global___JobInProgress] | None = ...,
+        pull_member_leaves_in_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_dead_letters", b"_dead_letters", "_pull_member_leaves_in_ms", b"_pull_member_leaves_in_ms", "dead_letters", b"dead_letters", "figures", b"figures", "pull_member_leaves_in_ms", b"pull_member_leaves_in_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dead_letters", b"_dead_letters", "_pull_member_leaves_in_ms", b"_pull_member_leaves_in_ms", "dead_letters", b"dead_letters", "figures", b"figures", "jobs", b"jobs", "partitions", b"partitions", "pull_member_leaves_in_ms", b"pull_member_leaves_in_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__dead_letters: _TypeAlias = _typing.Literal["dead_letters"]  # noqa: Y015
+    _WhichOneofArgType__dead_letters: _TypeAlias = _typing.Literal["_dead_letters", b"_dead_letters"]  # noqa: Y015
+    _WhichOneofReturnType__pull_member_leaves_in_ms: _TypeAlias = _typing.Literal["pull_member_leaves_in_ms"]  # noqa: Y015
+    _WhichOneofArgType__pull_member_leaves_in_ms: _TypeAlias = _typing.Literal["_pull_member_leaves_in_ms", b"_pull_member_leaves_in_ms"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__dead_letters) -> _WhichOneofReturnType__dead_letters | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__pull_member_leaves_in_ms) -> _WhichOneofReturnType__pull_member_leaves_in_ms | None: ...
+
+Global___DescribeQueueResponse: _TypeAlias = DescribeQueueResponse  # noqa: Y015
+
+@_typing.final
 class DeleteGroupsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

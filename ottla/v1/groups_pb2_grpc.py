@@ -87,6 +87,11 @@ class GroupServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_groups__pb2.DescribeGroupsRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_groups__pb2.DescribeGroupsResponse.FromString,
                 _registered_method=True)
+        self.DescribeQueue = channel.unary_unary(
+                '/ottla.v1.GroupService/DescribeQueue',
+                request_serializer=ottla_dot_v1_dot_groups__pb2.DescribeQueueRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_groups__pb2.DescribeQueueResponse.FromString,
+                _registered_method=True)
         self.DeleteGroups = channel.unary_unary(
                 '/ottla.v1.GroupService/DeleteGroups',
                 request_serializer=ottla_dot_v1_dot_groups__pb2.DeleteGroupsRequest.SerializeToString,
@@ -170,6 +175,13 @@ class GroupServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DescribeQueue(self, request, context):
+        """Count a group's jobs, and list those in progress. Any node takes it, and asks the other live nodes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DeleteGroups(self, request, context):
         """Delete groups that have no members, together with their offsets and the retry logs in which nothing waits.
         """
@@ -224,6 +236,11 @@ def add_GroupServiceServicer_to_server(servicer, server):
                     servicer.DescribeGroups,
                     request_deserializer=ottla_dot_v1_dot_groups__pb2.DescribeGroupsRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_groups__pb2.DescribeGroupsResponse.SerializeToString,
+            ),
+            'DescribeQueue': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeQueue,
+                    request_deserializer=ottla_dot_v1_dot_groups__pb2.DescribeQueueRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_groups__pb2.DescribeQueueResponse.SerializeToString,
             ),
             'DeleteGroups': grpc.unary_unary_rpc_method_handler(
                     servicer.DeleteGroups,
@@ -482,6 +499,33 @@ class GroupService(object):
             '/ottla.v1.GroupService/DescribeGroups',
             ottla_dot_v1_dot_groups__pb2.DescribeGroupsRequest.SerializeToString,
             ottla_dot_v1_dot_groups__pb2.DescribeGroupsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeQueue(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.GroupService/DescribeQueue',
+            ottla_dot_v1_dot_groups__pb2.DescribeQueueRequest.SerializeToString,
+            ottla_dot_v1_dot_groups__pb2.DescribeQueueResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -64,6 +64,8 @@ class GroupServiceStub:
     """
     ListGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]
     DescribeGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]
+    DescribeQueue: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DescribeQueueRequest, _groups_pb2.DescribeQueueResponse]
+    """Count a group's jobs, and list those in progress. Any node takes it, and asks the other live nodes."""
     DeleteGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]
     """Delete groups that have no members, together with their offsets and the retry logs in which nothing waits."""
 
@@ -103,6 +105,8 @@ class GroupServiceAsyncStub(GroupServiceStub):
     """
     ListGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.ListGroupsRequest, _groups_pb2.ListGroupsResponse]  # type: ignore[assignment]
     DescribeGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DescribeGroupsRequest, _groups_pb2.DescribeGroupsResponse]  # type: ignore[assignment]
+    DescribeQueue: _aio.UnaryUnaryMultiCallable[_groups_pb2.DescribeQueueRequest, _groups_pb2.DescribeQueueResponse]  # type: ignore[assignment]
+    """Count a group's jobs, and list those in progress. Any node takes it, and asks the other live nodes."""
     DeleteGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]  # type: ignore[assignment]
     """Delete groups that have no members, together with their offsets and the retry logs in which nothing waits."""
 
@@ -193,6 +197,14 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.DescribeGroupsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DescribeGroupsResponse, _abc.Awaitable[_groups_pb2.DescribeGroupsResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def DescribeQueue(
+        self,
+        request: _groups_pb2.DescribeQueueRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_groups_pb2.DescribeQueueResponse, _abc.Awaitable[_groups_pb2.DescribeQueueResponse]]:
+        """Count a group's jobs, and list those in progress. Any node takes it, and asks the other live nodes."""
 
     @_abc_1.abstractmethod
     def DeleteGroups(

@@ -31,6 +31,10 @@ tests:
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "0x30"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x10 0x20"}
+      - {series: 'kafka_consumergroup_group_max_lag_seconds{group="long-job"}', values: "700+60x30"}
+      - {series: 'ottla_consumergroup_ready{consumergroup="long-job"}', values: "0x30"}
+      - {series: 'ottla_consumergroup_oldest_job_age_seconds{consumergroup="long-job"}', values: "700+60x30"}
+      - {series: 'ottla_consumergroup_dead_letters{consumergroup="g"}', values: "1x10 0x20"}
       - {series: 'ottla_share_over_delivery_limit_total{instance="a"}', values: "3x30"}
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "300x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "0x30"}
@@ -65,6 +69,9 @@ tests:
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3600x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "1x30"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x30"}
+      - {series: 'ottla_consumergroup_ready{consumergroup="g"}', values: "5x30"}
+      - {series: 'ottla_consumergroup_oldest_job_age_seconds{consumergroup="g"}', values: "4000x30"}
+      - {series: 'ottla_consumergroup_dead_letters{consumergroup="g"}', values: "1x30"}
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "0+60x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "1x30"}
       - {series: 'ottla_transactions_refused_total{instance="a"}', values: "0+1x30"}
@@ -107,6 +114,8 @@ tests:
           - {labels: '{alertname="OttlaDeliveryLimitReached"}', value: 1}
           - {labels: '{alertname="OttlaHandlersFail"}', value: 1}
           - {labels: '{alertname="OttlaRetriesWait"}', value: 1}
+          - {labels: '{alertname="OttlaJobIsOld"}', value: 1}
+          - {labels: '{alertname="OttlaDeadLettersWait"}', value: 1}
           - {labels: '{alertname="OttlaTransactionIsOld"}', value: 1}
           - {labels: '{alertname="OttlaTransactionHangs"}', value: 1}
           - {labels: '{alertname="OttlaTransactionalIdsRunOut"}', value: 1}

@@ -5,6 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from ottla.cluster.console.history.series import SeriesKey
+from ottla.cluster.metrics.positions import HostedGroups
 from ottla.cluster.metrics.reports import GroupState, SharePositions
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
@@ -99,6 +100,7 @@ class NodeState(Struct, frozen=True):
     group_partitions: int = 0
     """The number of partitions of `__consumer_offsets` whose groups it has loaded."""
     share_positions: SharePositions = {}
+    hosted: HostedGroups = {}
 
 
 class ClientConnections(Struct):

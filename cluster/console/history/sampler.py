@@ -4,7 +4,7 @@ A sample is a flat row of numbers, because a series stores it in an array. The c
 
     node      TRAFFIC, then `NodeColumn`
     topic     TRAFFIC, then `TopicColumn`
-    offsets   a group's offset in each partition of one topic
+    offsets   a group's progress in each partition of one topic
     error     how often clients have got one error code
 """
 
@@ -21,6 +21,7 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.reports import coordinated_groups
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.common.node_log import get_logger
+from ottla.retries.core.partition_work import finished_count
 
 log = get_logger("console")
 
@@ -170,12 +171,12 @@ class NodeSampler:
             if len(group) > GROUP_NAME_MAX:
                 continue
             rows: dict[str, list[float]] = {}
-            async for (topic, partition), committed in in_slices(list(coordinator.offsets.of(group).items())):
+            async for (topic, partition), committed in in_slices(list(coordinator.offsets.of(group).items()), 20):
                 if topic not in rows:
                     rows[topic] = self._unknown_offsets(topic)
                 row = rows[topic]
                 if 0 <= partition < len(row):
-                    row[partition] = committed.offset
+                    row[partition] = committed.offset + finished_count(committed.offset, committed.metadata)
             async for topic, row in in_slices(rows.items()):
                 if row:
                     self.store.add_sample(SeriesKey("offsets", topic, group), row)

@@ -3,7 +3,6 @@
 import asyncio
 from importlib.metadata import version
 
-from ottla.cluster.console.history.dead_letter_counts import DeadLetterCount
 from ottla.cluster.console.history.messages import (
     FollowerLag,
     NodeState,
@@ -21,13 +20,12 @@ from ottla.cluster.metrics.process import ProcessFacts, process_facts
 from ottla.cluster.metrics.reports import offset_in
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.retries.topic_names import DEAD_LETTERS
 
 RATE_S = 3
 """Rates cover at least this time."""
 PROCESS_FRESH_MS = 5000
 DEAD_LETTER_READS = 4
-"""How many dead-letter topics are read for one report."""
+"""The reads of dead-letter topics for one report."""
 
 
 class StateReporter:
@@ -39,7 +37,6 @@ class StateReporter:
         self._version = ""
         self._process: ProcessFacts | None = None
         self._process_ms = 0
-        self._dead_letters: dict[tuple[Partition, int], DeadLetterCount] = {}
 
     async def report_state(self, before_s: int) -> NodeState:
         """Return the state.
@@ -53,10 +50,10 @@ class StateReporter:
         async for partition in in_slices(list(self._node.replicas.partitions.values())):
             by_topic.setdefault(partition.topic, []).append(partition)
             lost_logs += partition.offline is not None
-        dead_letters = await self._count_dead_letters(by_topic)
+        dead_letters = await self._node.reporter.dead_letters.count_waiting(DEAD_LETTER_READS)
         # Offsets first: a lag is then too large by the records of a moment, and never negative.
         loaded = sum(shard.is_loaded for shard in self._node.coordinators.shards())
-        groups, left_out, share_positions = await self._node.reporter.collect_groups(
+        groups, left_out, share_positions, hosted = await self._node.reporter.collect_groups(
             lambda topic, group: self._sampler.sample_at(SeriesKey("offsets", topic, group), before_s)
         )
         followers: dict[int, FollowerLag] = {}
@@ -81,6 +78,7 @@ class StateReporter:
             followers=list(followers.values()),
             group_partitions=loaded,
             share_positions=share_positions,
+            hosted=hosted,
         )
 
     def _replica(self, partition: Partition, before: list[float], followers: dict[int, FollowerLag]) -> ReplicaState:
@@ -116,23 +114,6 @@ class StateReporter:
         before = store.sample_at(key, then_s)[: len(TRAFFIC)] or [0.0] * len(TRAFFIC)
         pairs = zip(read_traffic(counters), before, strict=True)
         return TrafficRates(*(max(now - then, 0) / (now_s - then_s) for now, then in pairs))
-
-    async def _count_dead_letters(self, by_topic: dict[str, list[Partition]]) -> dict[str, int | None]:
-        replicas = (
-            partition
-            for topic, partitions in by_topic.items()
-            if topic.endswith(f".{DEAD_LETTERS}")
-            for partition in partitions
-        )
-        led = [
-            (partition, partition.leader_epoch)
-            for partition in replicas
-            if isinstance(partition.role, LeaderState) and not partition.identity.partition
-        ]
-        self._dead_letters = {key: self._dead_letters.get(key) or DeadLetterCount(key[0]) for key in led}
-        for count in [count for count in self._dead_letters.values() if count.is_behind][:DEAD_LETTER_READS]:
-            await count.read_more()
-        return {key[0].topic: count.waiting async for key, count in in_slices(self._dead_letters.items(), 10)}
 
     async def _status(self, logs_bytes: int, lost_logs: int) -> NodeVitals:
         node = self._node

@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ottla.cluster.console.history.messages import NodeState, ReplicaState, TopicState
-from ottla.cluster.metrics.reports import CommittedPosition, GroupState
+from ottla.cluster.metrics.positions import CommittedPosition
+from ottla.cluster.metrics.reports import GroupState
 from ottla.cluster.replication.next_record import NextRecord
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC

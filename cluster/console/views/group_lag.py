@@ -6,7 +6,7 @@ from typing import NamedTuple
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupPartitionLag, GroupSummary, LagTrend
 from ottla.cluster.metrics.cluster_facts import total_lag
-from ottla.cluster.metrics.reports import CommittedPosition, PositionState
+from ottla.cluster.metrics.positions import PositionState, group_figures, measure
 from ottla.cluster.replication.next_record import NextRecord
 
 STEADY_S = 7
@@ -37,19 +37,22 @@ def position_lag(state: SurveyedCluster, position: PositionState) -> PositionLag
     """Return the lag in one partition."""
     position_key = position.topic, position.partition, position.offset
     leader = state.leader_replica(position.topic, position.partition)
-    if leader is None:
-        return PositionLag(GroupPartitionLag(*position_key, position.committed_ms, None, None, None, stuck=False))
-    record = state.next_records.get(CommittedPosition(*position_key)) or NextRecord(position.offset)
-    lag = position.lag(leader.log_start, leader.high_watermark) if record.offset < leader.high_watermark else 0
-    written_ms = record.timestamp_ms if lag else state.at_ms
-    lag_s = None if written_ms < 0 else round(max(state.at_ms - written_ms, 0) / 1000, 1)
+    bounds = None if leader is None else (leader.log_start, leader.high_watermark)
+    lag, lag_s, queue = measure(position, bounds, state.next_records, state.at_ms)
+    if leader is None or lag is None:
+        return PositionLag(
+            GroupPartitionLag(*position_key, position.committed_ms, None, None, None, False, queue=queue)
+        )
+    record = state.next_records.get(position.next_to_read) or NextRecord(position.offset)
+    lag_s = None if lag_s is None else round(lag_s, 1)
     is_unmoved = (
         lag > 0 and position.progress == position.offset_before and record.offset < leader.high_watermark_before
     )
     waits = is_unmoved and (record.is_open or position.is_pending)
-    stuck = is_unmoved and not waits
+    # A job may take long. That holds nothing up unless others are ready.
+    stuck = is_unmoved and not waits and (queue is None or queue.ready != 0)
     partition_lag = GroupPartitionLag(
-        *position_key, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits
+        *position_key, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits, queue
     )
     if min(position.offset_before, leader.high_watermark_before) < 0:
         return PositionLag(partition_lag)
@@ -92,6 +95,7 @@ def group_summary(
         )
         progress = lag_progress(lag, produced, consumed, passed_s)
     lag_s = max((partition.lag_s for partition in lags if partition.lag_s is not None), default=None)
+    queue = group_figures([partition.queue for partition in lags], has_uncommitted=any(uncommitted.values()))
     return GroupSummary(
         name,
         group.state,
@@ -102,10 +106,11 @@ def group_summary(
         None if lag is None or (lag and not lag_s) else lag_s,
         *progress,
         stuck=any(partition.stuck for partition in lags),
-        retries=group.retries,
+        retries=group.retries if queue is None else queue.retries,
         is_outage=group.is_outage,
         dead_letters=dead_letters,
         unknown_lags=unknown,
         waits_for_transaction=any(partition.waits_for_transaction for partition in lags),
         is_share=group.is_share,
+        queue=queue,
     )

@@ -7,6 +7,8 @@ from typing import Literal
 
 from msgspec import Struct
 
+from ottla.retries.core.queue_figures import QueueFigures
+
 LagTrend = Literal["unknown", "steady", "rising", "falling"]
 
 
@@ -20,7 +22,7 @@ class GroupSummary(Struct, frozen=True):
     unknown_lags: the number of partitions whose lag is unknown, because the leader has not answered, or because the
     group has not committed there. `lag` is then a lower bound, or None instead of 0.
     waits_for_transaction: like `stuck`, but the reason is an open transaction. is_share: it is a share group, and its
-    start offsets take the place of committed offsets.
+    start offsets take the place of committed offsets. queue: None unless it uses Consume, Pull or handlers.
     """
 
     group: str
@@ -35,12 +37,13 @@ class GroupSummary(Struct, frozen=True):
     consumed_per_s: float | None
     caught_up_in_s: float | None
     stuck: bool
-    retries: int
+    retries: int | None
     is_outage: bool
     dead_letters: int | None
     unknown_lags: int = 0
     waits_for_transaction: bool = False
     is_share: bool = False
+    queue: QueueFigures | None = None
 
 
 class GroupList(Struct, frozen=True):
@@ -63,6 +66,7 @@ class GroupPartitionLag(Struct, frozen=True):
     lag_s: float | None
     stuck: bool
     waits_for_transaction: bool = False
+    queue: QueueFigures | None = None
 
 
 class GroupLagDetail(Struct, frozen=True):

@@ -149,13 +149,17 @@ class OverviewViews:
             **now._asdict(),
             lag=lag if lag or has_all_lags else None,
             busiest_topics=await _busiest_topics(state, rights),
-            slowest_groups=heapq.nlargest(LISTED_MAX, groups, key=lambda group: (group.lag or 0, group.unknown_lags)),
+            slowest_groups=heapq.nlargest(LISTED_MAX, groups, key=_unfinished),
             missing_nodes=state.missing_nodes,
             has_all_groups=state.has_all_groups,
             has_all_lags=has_all_lags,
             has_backup=bool(restore_point.interval_ms),
             restore_point_age_ms=restore_point.age_ms if restore_point.exists else None,
         )
+
+
+def _unfinished(group: GroupSummary) -> tuple[int, ...]:
+    return group.lag or 0, group.unknown_lags, group.retries or 0, group.dead_letters or 0
 
 
 def _overview_node(state: SurveyedCluster, node_id: int, leads: int) -> OverviewNode:

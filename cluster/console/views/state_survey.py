@@ -11,8 +11,9 @@ from ottla.cluster.console.history.series import STEPS_S
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.positions import CommittedPosition, with_hosted_work
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
-from ottla.cluster.metrics.reports import CommittedPosition, join_share_positions
+from ottla.cluster.metrics.reports import join_share_positions
 from ottla.common.concurrency import wait_for_futures
 from ottla.common.node_log import get_logger
 
@@ -121,14 +122,16 @@ class StateSurvey:
         async for node_id, group in in_slices([entry for entry in groups.values() if entry[1].is_share], 10):
             stored = await join_share_positions(group.group, (answer.state.share_positions for _, answer in answers))
             groups[group.group] = node_id, replace(group, positions=list(stored.values()))
-        behind = {}
+        hosted = [answer.state.hosted for _, answer in answers]
+        async for name in in_slices(sorted({name for node in hosted for name in node} & groups.keys()), 5):
+            node_id, group = groups[name]
+            groups[name] = node_id, replace(group, positions=with_hosted_work(name, group.positions, hosted))
+        behind: dict[CommittedPosition, int] = {}
         async for position in in_slices(position for _, group in groups.values() for position in group.positions):
             partition = state.image.partition(position.topic, position.partition)
             if partition is not None and partition.leader not in self._asking:
                 leader = state.replica_on(partition.leader, position.topic, position.partition)
-                if leader is not None and leader.high_watermark > position.offset:
-                    behind[CommittedPosition(position.topic, position.partition, position.offset)] = (
-                        leader.high_watermark
-                    )
+                if leader is not None:
+                    behind |= dict.fromkeys(position.records_to_look_up(leader.high_watermark), leader.high_watermark)
         await self._timestamps.look_up(state.image, behind)
         return state._replace(groups=dict(sorted(groups.items())), next_records=self._timestamps.records)

@@ -9,6 +9,7 @@ from ottla.cluster.console.views.group_lag import group_summary, position_lag
 from ottla.cluster.console.views.group_responses import GroupLagDetail
 from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.dead_letter_counts import dead_letters_of
 from ottla.retries import topic_names
 
 
@@ -57,11 +58,8 @@ async def _count_uncommitted(state: SurveyedCluster, name: str, committed: Conta
 
 
 def _dead_letters(state: SurveyedCluster, rights: CallerRights, group: str) -> int | None:
-    topic = topic_names.dead_letters(group)
-    if not rights.sees_topic(topic):
-        return None
-    partition = state.image.partition(topic, 0)
-    if partition is None:
-        return 0
-    leader = state.topic_on(partition.leader, topic)
-    return None if leader is None else leader.dead_letters
+    def reported(node_id: int, topic: str) -> int | None:
+        leader = state.topic_on(node_id, topic)
+        return None if leader is None else leader.dead_letters
+
+    return dead_letters_of(group, state.image, reported) if rights.sees_topic(topic_names.dead_letters(group)) else None

@@ -249,6 +249,12 @@ async def one_transactional_id(access: RequestAccess, request: Any, handler: Cal
     return await handler(request)
 
 
+async def one_group(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    """Check the request's group."""
+    access.require(GROUP, request.group_id)
+    return await handler(request)
+
+
 async def group_positions(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
     """Refuse the whole call if its group or one of its topics is denied."""
     access.require(GROUP, request.group_id)

@@ -153,6 +153,7 @@ _ROWS = (
     Method("DeleteOffsets", guards.delete_offsets, max_bytes=MEDIUM),
     Method("ListGroups", guards.list_groups, max_bytes=MEDIUM),
     Method("DescribeGroups", guards.describe_groups, max_bytes=LARGE),
+    Method("DescribeQueue", guards.one_group, max_bytes=MEDIUM),
     Method("DeleteGroups", guards.delete_groups, max_bytes=LARGE),
     # AdminService
     Method("DescribeCluster", UNCHECKED),

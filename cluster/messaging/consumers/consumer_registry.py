@@ -132,6 +132,10 @@ class ConsumerRegistry:
             if consumer is not None:
                 consumer.wake()
 
+    def consumers_of(self, group: str | None) -> list[HostedConsumer]:
+        """Return the consumers of one group, or with None all."""
+        return [consumer for consumer in self._consumers.values() if group in (None, consumer.group)]
+
     def has(self, member_id: str) -> bool:
         """Return whether a consumer runs here and has not left its group."""
         return member_id in self._consumers

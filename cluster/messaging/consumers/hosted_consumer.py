@@ -12,7 +12,7 @@ from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
-from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit
+from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, InFlightRecords
 from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.nacks import NegativeAck
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
@@ -37,6 +37,8 @@ class HostedConsumer:
     ) -> None:
         self._node = node
         self._options = options
+        self.caller = caller
+        self.group = options.subscription.group
         self._max_wait_s = 0.0
         self._leaving = asyncio.Event()
         self.state = ConsumerState()
@@ -157,6 +159,10 @@ class HostedConsumer:
     def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
         """Return the next records, or none after a drain or leave and while the partitions may have been reassigned."""
         return self.records.take_records(max_bytes, max_records) if self._may_deliver else []
+
+    def certain_partitions(self) -> list[InFlightRecords]:
+        """Return the partitions that are read, or none while they may have been reassigned."""
+        return list(self.records.partitions) if self._node.lease.holds and self._member.is_certain else []
 
     @property
     def _may_deliver(self) -> bool:

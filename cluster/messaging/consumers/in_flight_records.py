@@ -10,7 +10,7 @@ For Pull, `drain` hands the leases over to the next owner instead, which resumes
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol
 
@@ -147,6 +147,16 @@ class InFlightRecords:
     def busy(self) -> int:
         """Return the number of records in flight."""
         return len(self._in_flight)
+
+    @property
+    def deliveries(self) -> Mapping[str, DeliveredRecord]:
+        """Return the records in flight by ack id, oldest first."""
+        return self._in_flight
+
+    @property
+    def knows_its_jobs(self) -> bool:
+        """Return whether the records in flight are all that clients have, including the last owner's leases."""
+        return not self._is_drained and (self._leases is None or self._knows_earlier_calls)
 
     @property
     def is_exhausted(self) -> bool:

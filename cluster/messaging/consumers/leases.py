@@ -11,6 +11,7 @@ of the group or the topic. The coordinator also finds the partition of an ack id
 import re
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
+from operator import itemgetter
 
 import msgspec
 
@@ -42,6 +43,9 @@ class Lease(msgspec.Struct, frozen=True):
     max_deliveries: int
     alone: bool
     """Whether the pull got no other record."""
+    principal: str = ""
+    host: str = ""
+    """Those of the client that has pulled the record."""
 
     def text(self) -> str:
         """Return the text for the retry log."""
@@ -72,6 +76,9 @@ class Leases:
     def __len__(self) -> int:
         return len(self._leases)
 
+    def __contains__(self, ack_id: str) -> bool:
+        return ack_id in self._leases
+
     def grant(self, lease: Lease, left_s: float) -> None:
         """Add or renew a lease, which ends in `left_s`."""
         deadline_s = self._now_s() + left_s
@@ -88,6 +95,16 @@ class Leases:
         if (entry := self._leases.get(ack_id)) is not None:
             self.grant(entry[0], entry[0].duration_s)
         return entry is not None
+
+    def find(self, ack_id: str) -> Lease | None:
+        """Return a record's lease, or None if it has none."""
+        entry = self._leases.get(ack_id)
+        return None if entry is None else entry[0]
+
+    @property
+    def last_deadline_s(self) -> float:
+        """Return when all leases have ended, unless they are renewed; 0 without any."""
+        return max(map(itemgetter(1), self._leases.values()), default=0.0)
 
     def left_s(self, ack_id: str) -> float:
         """Return the time until the deadline; 0 without a lease."""

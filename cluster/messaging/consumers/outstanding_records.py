@@ -1,7 +1,7 @@
 """The records that are delivered to one client, over all its partitions."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, reading_of, tag_of
@@ -173,6 +173,17 @@ class OutstandingRecords:
         """Return whether a record is unsettled and still belongs to this consumer."""
         partition = self._partitions.get(self._key_of(record.ack_id))
         return partition is not None and partition.is_in_flight(record)
+
+    @property
+    def partitions(self) -> Iterable[InFlightRecords]:
+        """Return the partitions that are read."""
+        return self._partitions.values()
+
+    def with_clients(self, partition: InFlightRecords) -> Iterator[DeliveredRecord]:
+        """Yield the records that clients have, oldest first. Others in flight wait for a response or a larger pull."""
+        for ack_id, record in partition.deliveries.items():
+            if record is not self._held and (self.leases is None or ack_id in self.leases):
+                yield record
 
     def must_be_leased_alone(self, record: DeliveredRecord, max_deliveries: int) -> bool:
         """Return whether this delivery has to show if the record is the one that makes clients miss their deadlines."""

@@ -144,6 +144,11 @@ class PullService:
         """Return a new pull_id."""
         return self._registry.new_id()
 
+    def ends_in_ms(self, name: str) -> int | None:
+        """Return `PulledGroup.idle_in_s` in milliseconds, or None if the group is not pulled here."""
+        idle_in_s = self._groups[name].idle_in_s if name in self._groups else None
+        return None if idle_in_s is None else math.ceil(1000 * idle_in_s)
+
     async def pull_records(self, request: Receive, timeout_s: float) -> PullReply:
         """Return the next records. If the client disconnects and this is cancelled, other clients get them at once.
 
@@ -300,6 +305,7 @@ class PullService:
         group = self._group(request)
         group.set_start(latest=request.latest)
         records = await group.pull(
+            request.caller,
             request.pull_id,
             request.max_records,
             request.max_bytes,

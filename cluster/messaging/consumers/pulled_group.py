@@ -11,6 +11,7 @@ from ottla.cluster.messaging.consumers.leases import Lease
 from ottla.cluster.messaging.consumers.lost_records import REPORT_AFTER_S
 from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, TOO_LARGE, NegativeAck
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
+from ottla.cluster.security.caller import Caller
 from ottla.common.concurrency import shielded
 from ottla.errors import ErrorCode, OttlaError
 
@@ -70,12 +71,25 @@ class PulledGroup:
         """Return whether the group needs a new instance."""
         return self._consumer.state.has_ended or self._consumer.state.is_leaving
 
+    @property
+    def idle_in_s(self) -> float | None:
+        """Return when `run_until_idle` leaves the group unless a client calls; None while a pull waits."""
+        idle_at_s = max(self._used_s + IDLE_S, self.leases.last_deadline_s)
+        return None if self._waiting else max(idle_at_s - asyncio.get_running_loop().time(), 0.0)
+
     def set_start(self, *, latest: bool) -> None:
         """Choose where the group starts in partitions without a committed offset that it is assigned from now on."""
         self._consumer.partitions.latest = latest
 
     async def pull(
-        self, pull_id: str, max_records: int, max_bytes: int, wait_s: float, deadline_s: float, max_deliveries: int = 0
+        self,
+        worker: Caller,
+        pull_id: str,
+        max_records: int,
+        max_bytes: int,
+        wait_s: float,
+        deadline_s: float,
+        max_deliveries: int = 0,
     ) -> Sequence[DeliveredRecord]:
         """Return the next records as soon as there are any, or none after `wait_s`.
 
@@ -116,8 +130,9 @@ class PulledGroup:
             if self._timeouts.get(pull_id) is timeout:
                 del self._timeouts[pull_id]
             self._used_s = loop.time()
+        terms = pull_id, deadline_s, max_deliveries, len(records) == 1, worker.principal, worker.host
         for record in records:
-            self.leases.grant(Lease(record.ack_id, pull_id, deadline_s, max_deliveries, len(records) == 1), deadline_s)
+            self.leases.grant(Lease(record.ack_id, *terms), deadline_s)
         self._consumer.changed.set()
         return records
 

@@ -167,6 +167,9 @@ REQUIRED: Mapping[str, Requirement] = {
         note="To see a transactional id, the client needs DESCRIBE on it. For the producer id, READ on the topic is "
         "enough, too."
     ),
+    "DescribeQueue": _READ_OFFSETS._replace(
+        note="Denied topics are left out. To see the keys of jobs, the client needs READ on their topic."
+    ),
     "DescribeAcls": _DESCRIBE_CLUSTER,
     "ExplainAccess": _DESCRIBE_CLUSTER,
     "CreateAcls": _ALTER_CLUSTER,

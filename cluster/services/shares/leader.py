@@ -187,6 +187,7 @@ class SharePartitionLeader:
             return
         if snapshot is None or intent.action is Action.RESET:
             records = SharePartition(self._settings, await self._start_offset(intent))
+            snapshot = snapshot and replace(snapshot, given_up=())
             self._log(
                 logging.INFO, "share group starts", offset=records.start_offset, reason=intent.action.name.lower()
             )
@@ -282,7 +283,7 @@ class SharePartitionLeader:
             start_offset=records.start_offset,
             written_wall_ms=self._node.clock.wall_ms(),
             batches=batches,
-        )
+        ).with_given_up([range(each.first_offset, each.end_offset) for each in over_limit])
         return WriteState(self.key, version, snapshot), over_limit
 
     async def _write(self, records: SharePartition) -> None:

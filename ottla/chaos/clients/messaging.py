@@ -1,6 +1,7 @@
 """Clients without an SDK, which use Publish, Consume and Pull as docs/guides/grpc.md describes them."""
 
 import asyncio
+import math
 import random
 from collections import deque
 from collections.abc import AsyncIterator, Iterable
@@ -9,6 +10,7 @@ from typing import Any
 
 import grpc.aio
 
+from ottla.chaos.clients.job_ledger import JobLedger
 from ottla.chaos.clients.ports import ClientSetup, NotSentError, as_text
 from ottla.chaos.history import Polled
 from ottla.client.cluster_view import ClusterView
@@ -31,6 +33,7 @@ class MessagingClient:
 
     def __init__(self, setup: ClientSetup) -> None:
         self._setup = setup
+        self._ledger = setup.ledger or JobLedger()
         self._view = ClusterView(setup.bootstrap)
         self._stubs: list[Any] = []
 
@@ -111,8 +114,12 @@ class PullWorkloadConsumer(MessagingClient):
             self._jobs.popleft()
         async with self._node() as stub:
             if acks:
-                await stub.Acknowledge(pb.AcknowledgeRequest(group=group, ack=acks), timeout=CALL_TIMEOUT_S)
+                self._ledger.on_acknowledge(acks)
+                settled = await stub.Acknowledge(pb.AcknowledgeRequest(group=group, ack=acks), timeout=CALL_TIMEOUT_S)
+                self._ledger.on_confirm(set(acks).difference(settled.ack_lost))
+            pulled_s = now_s()
             response = await stub.Pull(request, timeout=CALL_TIMEOUT_S)
+        self._ledger.on_receive(response.records, pulled_s + LEASE_S, now_s() + LEASE_S)
         self._jobs.extend((now_s() + JOB_S, received.ack_id) for received in response.records)
         return polled_values(response.records)
 
@@ -144,6 +151,7 @@ class StreamWorkloadConsumer(MessagingClient):
                     )
                     await self._stream.write(pb.ConsumeRequest(subscribe=subscription))
                 if self._acks:
+                    self._ledger.on_acknowledge(self._acks)
                     await self._stream.write(pb.ConsumeRequest(ack=self._acks))
                 response = await self._stream.read()
                 if not isinstance(response, pb.ConsumeResponse):
@@ -151,6 +159,8 @@ class StreamWorkloadConsumer(MessagingClient):
         except ClientError:
             self._end_stream()
             raise
+        self._ledger.on_confirm(response.acked)
+        self._ledger.on_receive(response.records, 0, math.inf)
         self._acks = [received.ack_id for received in response.records]
         return polled_values(response.records)
 

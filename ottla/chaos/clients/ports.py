@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
+from ottla.chaos.clients.job_ledger import JobLedger
 from ottla.chaos.history import AssignOp, Polled
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
@@ -49,6 +50,8 @@ class ClientSetup(NamedTuple):
     """Whether the simulator's producers compress their batches."""
     consumer_config: Mapping[str, str] = {}
     """Settings of librdkafka's consumer."""
+    ledger: JobLedger | None = None
+    """The members of a group share it, if all of them use Consume or Pull."""
 
     def timestamp_ms(self) -> int:
         """Return the timestamp for a record that is sent now."""

@@ -5,9 +5,11 @@ import itertools
 import random
 from collections.abc import Callable
 
+from ottla.chaos.clients.job_ledger import JobLedger
 from ottla.chaos.clients.libraries import available_kind
 from ottla.chaos.clients.messaging import LEASE_S
 from ottla.chaos.clients.ports import ClientSetup
+from ottla.chaos.clients.queue_counts import queue_disagreement
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer, RecordedProducer
 from ottla.chaos.clients.registers import SETTINGS, MetadataRegisterClient, OffsetRegisterClient
 from ottla.chaos.clients.settings import as_texts, consumer_settings
@@ -16,6 +18,7 @@ from ottla.chaos.history import ClientStarted, CommitOp, FinalRead, RegisterOp, 
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import Workload
 from ottla.chaos.targets.ports import ChaosTarget
+from ottla.client.records import TopicPartition
 from ottla.common.concurrency import wait_for_futures
 from ottla.storage.validated_batches import MAX_UNPACKED_BYTES_PER_STEP
 
@@ -55,6 +58,7 @@ class WorkloadClients:
         # The groups that commit offsets, and the clients that write to a register.
         self._committers: set[str] = set()
         self._group_of: dict[str, str] = {}
+        self._ledgers: dict[str, JobLedger] = {}
         self._stop = asyncio.Event()
         self._producing: list[asyncio.Task[None]] = []
         self._reading: list[asyncio.Task[None]] = []
@@ -79,6 +83,7 @@ class WorkloadClients:
             padding=self._padding,
             compresses=self._compresses,
             consumer_config=self._workload.consumer_config,
+            ledger=self._ledgers.get(group),
         )
 
     async def start_clients(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:
@@ -94,6 +99,8 @@ class WorkloadClients:
         for number, consumer in enumerate(workload.consumers, 1):
             self._start_consumer(tasks, f"consumer-{number}", consumer, "", None)
         for group, members in enumerate(workload.groups, 1):
+            if all(available_kind(kind, self._target) in UNORDERED for kind in members):
+                self._ledgers[f"{self._topic}-group-{group}"] = JobLedger()
             for number, member in enumerate(members, 1):
                 rejoin_s = workload.rejoin_every if number == len(members) else None
                 self._start_consumer(tasks, f"member-{group}.{number}", member, f"group-{group}", rejoin_s)
@@ -136,6 +143,15 @@ class WorkloadClients:
         progress = self.readers.setdefault(group or name, ClientProgress())
         consumer = RecordedConsumer(name, setup, progress, self._recorder)
         self._reading.append(tasks.create_task(consumer.consume(rejoin_s)))
+
+    async def check_queue_counts(self, timeout_s: float) -> None:
+        """Record a violation if the figures of a queue disagree with its clients. Call it while the cluster is calm."""
+        recorder = self._recorder
+        if not self._ledgers or any(isinstance(event, ViolationObserved) for event in recorder.events):
+            return
+        partitions = [TopicPartition(self._topic, number) for number in range(self._workload.partitions)]
+        if text := await queue_disagreement(self._target.grpc, partitions, self._ledgers, timeout_s):
+            recorder.record(ViolationObserved(recorder.now(), "invariant", text))
 
     async def finish_clients(self, timeout_s: float) -> None:
         """Stop the producers, read the whole topic, and give all readers `timeout_s` to receive the same records."""

@@ -149,15 +149,25 @@ def _tables(overview: Overview) -> Iterable[RenderableType]:
         )
         for group in overview.slowest_groups
     ]
+    queues = [
+        (
+            group.group,
+            *map(_figure, (queue.ready, queue.in_progress, queue.retries, group.dead_letters)),
+            _figure(queue.oldest_job_s, "{:,.0f} s"),
+        )
+        for group in overview.slowest_groups
+        if (queue := group.queue) is not None
+    ]
     for headings, rows in (
         (("node", "state", "leads", "cpu", "disk"), nodes),
         (("topic", "in/s", "out/s"), topics),
         (("group", "members", "lag", "behind", "trend"), groups),
+        (("queue", "ready", "in progress", "retries", "dead", "oldest"), queues),
     ):
         table = Table(box=None, pad_edge=False, header_style="bold")
         table.add_column(headings[0], width=24, no_wrap=True)
         for heading in headings[1:]:
-            table.add_column(heading, justify="right", min_width=11)
+            table.add_column(heading, justify="right", min_width=11 if len(headings) <= 5 else 7)
         for row in rows:
             table.add_row(*map(_plain, row))
         yield from ("", table) if rows else ()
@@ -165,6 +175,10 @@ def _tables(overview: Overview) -> Iterable[RenderableType]:
 
 def _shown(value: float | None, form: str) -> str:
     return "-" if value is None else form.format(value)
+
+
+def _figure(value: float | None, form: str = "{:,}") -> str:
+    return "unknown" if value is None else form.format(value)
 
 
 def _lag(lag: int | None, *, is_whole: bool) -> str:

@@ -151,7 +151,7 @@ def _show(facts: Any, args: argparse.Namespace) -> None:
                     *partition.topic_partition,
                     partition.committed if partition.committed >= 0 else "-",
                     partition.end if partition.end >= 0 else "-",
-                    "-" if partition.lag is None else partition.lag,
+                    "-" if partition.offset_lag is None else partition.offset_lag,
                     *(
                         (partition.member.member_id, partition.member.host, partition.member.client_id)
                         if partition.member

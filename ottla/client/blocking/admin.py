@@ -77,6 +77,7 @@ class Admin:
     coordinator = blocking(AsyncAdmin.coordinator)
     groups = blocking(AsyncAdmin.groups)
     describe_group = blocking(AsyncAdmin.describe_group)
+    describe_queue = blocking(AsyncAdmin.describe_queue)
     delete_group = blocking(AsyncAdmin.delete_group)
     group_offsets = blocking(AsyncAdmin.group_offsets)
     alter_group_offsets = blocking(AsyncAdmin.alter_group_offsets)

@@ -44,16 +44,23 @@ async def plan_reset(admin: Admin, group_id: str, target: ResetTarget) -> list[M
 async def require_inactive(admin: Admin, group_id: str) -> None:
     """Raise OffsetResetError if a group has members."""
     try:
-        state = (await admin.describe_group(group_id)).state
+        group = await admin.describe_group(group_id)
     except BrokerError as error:
         if error.code == ErrorCode.GROUP_ID_NOT_FOUND:
             # A new group can be created with offsets.
             return
         raise
-    if state not in ("Empty", "Dead"):
-        raise OffsetResetError(
-            f"group {group_id} is {state}: offsets can only be changed without active members; stop them first"
-        )
+    if group.state in ("Empty", "Dead"):
+        return
+    advice = "stop them first"
+    if len(group.members) == 1 and (queue := await admin.describe_queue(group_id)).HasField("pull_member_leaves_in_ms"):
+        # The member needs a moment to commit and leave.
+        wait_s = queue.pull_member_leaves_in_ms // 1000 + 2
+        until = "until the last lease has ended" if queue.jobs else "until the group is idle"
+        advice = f"its only member serves Pull, so stop the workers and wait {wait_s} s, {until}"
+    raise OffsetResetError(
+        f"group {group_id} is {group.state}: offsets can only be changed without active members; {advice}"
+    )
 
 
 async def _partitions(

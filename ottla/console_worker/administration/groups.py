@@ -6,7 +6,7 @@ from collections import OrderedDict, deque
 from msgspec import Struct
 
 from ottla.client.admin import Admin
-from ottla.client.group_description import GroupDescription, MemberDescription
+from ottla.client.group_description import GroupDescription, JobDescription, MemberDescription
 from ottla.client.group_diagnosis import COMMITS_EVERY_S, diagnose, findings, progress_findings
 from ottla.client.group_survey import survey
 from ottla.client.security.client_config import BootstrapOrConfig
@@ -43,10 +43,26 @@ class GroupPosition(Struct, frozen=True):
     log_start_offset: int | None
     high_watermark: int | None
     member_id: str | None
-    retries: int
+    retries: int | None
     exists: bool
     lag: int | None
     next_record_offset: int | None
+
+
+class JobView(Struct, frozen=True):
+    """A job in progress. key: its beginning; None without one, or without the right to read the topic.
+
+    principal: empty for a handler. time_left_ms: only for Pull.
+    """
+
+    topic: str
+    partition: int
+    offset: int
+    key: str | None
+    delivery: int
+    principal: str
+    host: str
+    time_left_ms: int | None
 
 
 class GroupDiagnosis(Struct, frozen=True):
@@ -55,6 +71,7 @@ class GroupDiagnosis(Struct, frozen=True):
     protocol: classic, consumer (KIP-848) or share. reasons: why the group does or does not move, the most important
     first. progress: how fast it commits, or that it does not.
     is_measuring: the group has lag, and its progress will be known after some seconds of repeated requests.
+    jobs: the oldest of those in progress; None unless the group uses Consume, Pull or handlers.
     """
 
     state: str
@@ -66,6 +83,7 @@ class GroupDiagnosis(Struct, frozen=True):
     is_measuring: bool
     members: list[GroupMemberView]
     positions: list[GroupPosition]
+    jobs: list[JobView] | None = None
 
 
 class GroupSamples:
@@ -100,7 +118,9 @@ class GroupOperations:
         async with Admin(self._bootstrap) as admin:
             group = await survey(admin, request.group, time.time_ns() // 1_000_000)
         earlier = self._samples.exchange_sample(caller.principal, group)
-        is_measuring = earlier is None and group.state == "Stable" and group.lag > 0
+        is_measuring = (
+            earlier is None and group.state == "Stable" and any(each.is_waited_for for each in group.partitions)
+        )
         sentences = findings(group, None) if is_measuring else diagnose(group, earlier)
         progress = list(progress_findings(group, earlier))
         return GroupDiagnosis(
@@ -113,6 +133,7 @@ class GroupOperations:
             is_measuring=is_measuring,
             members=[_member(member) for member in group.members],
             positions=_positions(group),
+            jobs=None if group.queue is None else [_job(job) for job in group.queue.jobs],
         )
 
     @route("DELETE", "/groups/{group}")
@@ -130,6 +151,11 @@ def _member(member: MemberDescription) -> GroupMemberView:
     return GroupMemberView(member.member_id, member.instance_id, member.client_id, member.host.lstrip("/"), partitions)
 
 
+def _job(job: JobDescription) -> JobView:
+    key = None if job.key is None else job.key.decode(errors="backslashreplace")
+    return JobView(job.topic, job.partition, job.offset, key, job.delivery, job.principal, job.host, job.time_left_ms)
+
+
 def _positions(group: GroupDescription) -> list[GroupPosition]:
     return [
         GroupPosition(
@@ -139,7 +165,7 @@ def _positions(group: GroupDescription) -> list[GroupPosition]:
             log_start_offset=_known(partition.start),
             high_watermark=_known(partition.end),
             member_id=partition.member.member_id if partition.member else None,
-            retries=partition.retries.waiting,
+            retries=partition.retries.waiting if partition.queue is None else partition.queue.retries,
             exists=partition.exists,
             lag=partition.lag,
             next_record_offset=_known(partition.next_record),

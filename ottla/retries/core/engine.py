@@ -42,6 +42,7 @@ These must never happen:
 
 from collections import deque
 from collections.abc import Hashable, Iterator, Sequence
+from heapq import nsmallest
 
 from ottla.retries.core.actions import (
     CollectDeadLetters,
@@ -67,6 +68,7 @@ from ottla.retries.core.key_queue import (
     PendingRecord,
 )
 from ottla.retries.core.key_scheduler import WAITING_MAX, HandlerLimits, KeyScheduler
+from ottla.retries.core.partition_work import CALLS_MAX, LISTING_BYTES, PartitionWork, RunningCall, work_fields
 from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.pending_writes import PendingWrites
 from ottla.retries.core.policy import Failure, Retry
@@ -109,7 +111,7 @@ class RetryEngine:
         self._health = health or HandlerHealth(retry)
         self._chosen_health: dict[int, HandlerHealth] = {}
         """The health of the handler that a filter has chosen, by the offset of the running record."""
-        self._counts_crashes = calls is not None
+        self._is_in_app = calls is not None
         self._records = PendingRecords()
         self._progress = SourceProgress(committed, metadata)
         self._writes = PendingWrites()
@@ -117,9 +119,7 @@ class RetryEngine:
         has_unexplained_crashes = (
             retry_state.claims_without_progress >= CLAIMS_BEFORE_SERIAL and not retry_state.has_suspects
         )
-        serial_records = (
-            min(self._limits.window, SERIAL_RECORDS) if self._counts_crashes and has_unexplained_crashes else 0
-        )
+        serial_records = min(self._limits.window, SERIAL_RECORDS) if self._is_in_app and has_unexplained_crashes else 0
         self._calls = calls or PartitionCalls()
         self._scheduler = KeyScheduler(self._limits, self._health, self._calls, serial_records)
         self._moves = RecordMoves(
@@ -127,6 +127,8 @@ class RetryEngine:
         )
         self._moves.restore()
         self._leased = retry_state.leased()
+        self._leased_until_ms = 0
+        """The last deadline of the calls that were handed over to the next owner."""
         retry_state.keep_only_from(committed)
         self._last_tried = max(retry_state.tried, default=-1)
         self._first_attempts = FirstAttempts(self._records, self._moves)
@@ -194,7 +196,7 @@ class RetryEngine:
 
     def _crashes_after_next_crash(self, record: PendingRecord) -> int:
         """Return the `Attempts.crashes` that the next owner must see if the process crashes during the next call."""
-        if not self._counts_crashes:
+        if not self._is_in_app:
             return 0
         if self._scheduler.is_serial:
             # No other record of the partition is running, so one crash is enough to make this one run alone.
@@ -204,6 +206,7 @@ class RetryEngine:
     def _call(self, record: PendingRecord) -> HandlerCall:
         assert record.state is STARTING, (record.offset, record.state)
         record.state, record.successes_at_call = RUNNING, self._health.successes
+        self._records.running.add(record.offset)
         if self._limits.together:
             self._scheduler.allow_next_in_batch(record.queue)
         tries = record.tries
@@ -244,11 +247,37 @@ class RetryEngine:
         """Return the offset to commit, which is the first that is neither finished nor in the retry log, and the
         commit's metadata.
 
-        The metadata lists the finished records beyond that offset, and summarizes those that wait for a retry.
+        The metadata lists the finished records beyond that offset, and summarizes the others (`partition_work.py`).
         """
-        return self._progress.position(
-            RetrySummary(self.waiting_for_retry, self._scheduler.next_retry_ms, self.is_outage)
+        offset, metadata = self._progress.position()
+        in_retry_log = self.waiting_for_retry
+        if self._is_in_app:
+            running = self._first_attempts.running | self._records.running
+            listed = CALLS_MAX if len(metadata) <= LISTING_BYTES else 0
+            metadata += work_fields(self.work(running), nsmallest(listed, map(self.running_call, running)))
+        elif in_retry_log or self._leased_until_ms:
+            oldest = self._records.oldest_retry(offset)
+            metadata += work_fields(PartitionWork(offset, 0, in_retry_log, oldest, None, None, self._leased_until_ms))
+        return offset, metadata + RetrySummary(in_retry_log, self._scheduler.next_retry_ms, self.is_outage).text()
+
+    def work(self, in_progress: set[int]) -> PartitionWork:
+        """Summarize the unfinished records, given the offsets of those that workers have."""
+        offset = self._progress.first_unfinished
+        return PartitionWork(
+            offset=offset,
+            passed=self._progress.passed,
+            in_retry_log=self.waiting_for_retry,
+            oldest=self._records.oldest_retry(offset),
+            in_progress=len(in_progress),
+            retrying=self._records.count_retries(in_progress),
         )
+
+    def running_call(self, offset: int) -> RunningCall:
+        """Describe the call of a running record."""
+        record = self._records.get(offset)
+        if record is None:
+            return RunningCall(self._first_attempts.began_ms(offset), offset, 1)
+        return RunningCall(record.began_ms, offset, record.tries.calls + 1)
 
     @property
     def first_unfinished(self) -> int:
@@ -295,6 +324,8 @@ class RetryEngine:
             if due_ms:
                 record.tries = Attempts(due_ms=due_ms)
             tried = self._retry_state.tried.get(offset)
+            if due_ms or tried is not None:
+                self._records.note_retry(offset)
             if tried is not None:
                 record.tries = tried.for_next_owner()
                 if record.tries.calls >= self._retry.in_memory and not (record.queue.uses_retry_log or tried.lease):
@@ -349,6 +380,7 @@ class RetryEngine:
         """Leave a running call to the next owner. It is the last event for its record."""
         record = self._end_unsuccessful(offset)
         record.tries = record.tries._replace(calls=record.tries.calls + 1, due_ms=deadline_ms, lease=lease)
+        self._leased_until_ms = max(self._leased_until_ms, deadline_ms)
         self._writes.note_attempts(record)
 
     def take_leased(self) -> dict[int, Attempts]:
@@ -385,6 +417,7 @@ class RetryEngine:
 
     def _on_queued_success(self, record: PendingRecord) -> None:
         self._scheduler.end_call(record)
+        self._records.running.discard(record.offset)
         self._health.on_success(record.began_ms)
         if record.offset in self._chosen_health:
             self._chosen_health.pop(record.offset).on_success(record.began_ms)
@@ -406,12 +439,14 @@ class RetryEngine:
         self._first_attempts.move_all()
         record = self._records[offset]
         self._scheduler.end_call(record)
+        self._records.running.discard(offset)
         return record
 
     def on_failure(self, offset: int, failure: Failure, now_ms: int) -> bool:
         """Record an exception of the handler, or a nack. Returns whether the record is given up."""
         health = self._chosen_health.get(offset, self._health)
         record = self._end_unsuccessful(offset)
+        self._records.note_retry(offset)
         limit = self._limit_of_call(failure.max_attempts)
         limit.note_failure(record, failure, health, now_ms)
         # If other keys have succeeded since a record first failed, its failures are no sign of an outage.
@@ -469,6 +504,7 @@ class RetryEngine:
         `max_attempts` and `reason` are as in `Failure`.
         """
         record = self._end_unsuccessful(offset)
+        self._records.note_retry(offset)
         if self._limit_of_call(max_attempts).note_abandon(record, now_ms, reason, alone=alone):
             self._moves.give_up(record)
             return True

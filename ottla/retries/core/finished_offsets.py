@@ -79,8 +79,8 @@ class FinishedOffsets:
         return [OffsetRange(start, end) for start, end in sorted(self._end_of.items())]
 
 
-def encode(committed: int, spans: Iterable[OffsetRange], summary: str = "") -> str:
-    """Encode sorted ranges beyond the committed offset, and the text of a `RetrySummary`, as metadata.
+def encode(committed: int, spans: Iterable[OffsetRange]) -> str:
+    """Encode sorted ranges beyond the committed offset as metadata. Further fields may follow, each after a `;`.
 
     Ranges that do not fit are left out: their records run again after a crash.
     """
@@ -92,7 +92,7 @@ def encode(committed: int, spans: Iterable[OffsetRange], summary: str = "") -> s
         _put(numbers, span.start - at)
         _put(numbers, span.end - span.start)
         at = span.end
-    return _prefix(committed) + base64.b64encode(numbers).decode() + summary
+    return _prefix(committed) + base64.b64encode(numbers).decode()
 
 
 def is_reset(committed: int, metadata: str) -> bool:

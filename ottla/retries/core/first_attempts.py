@@ -40,6 +40,15 @@ class FirstAttempts:
     def __contains__(self, offset: int) -> bool:
         return offset in self._running or self._next - len(self._batch) <= offset < self._next + len(self.waiting)
 
+    @property
+    def running(self) -> set[int]:
+        """The offsets of the records that are in their first attempt."""
+        return {*self._running, *range(self._next - len(self._batch), self._next)}
+
+    def began_ms(self, offset: int) -> int:
+        """Return when the call of a running record has begun."""
+        return self._running[offset][1] if offset in self._running else self._batch_began_ms
+
     def add_waiting(self, first: int, keys: Iterable[bytes | None]) -> None:
         """Add records with consecutive offsets, beginning with `first`."""
         if first != self._next + len(self.waiting):
@@ -111,3 +120,4 @@ class FirstAttempts:
     def _move_running(self, offset: int, key: bytes | None, began_ms: int) -> None:
         record = self._records.add(offset, key)
         record.state, record.began_ms = RUNNING, began_ms
+        self._records.running.add(offset)

@@ -6,6 +6,8 @@ from ottla.retries.core.key_queue import IN_MEMORY, IN_RETRY_LOG, KeyQueue, Pend
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RetryingRecord
 
+NEAR_OFFSETS = 1000
+
 
 class PendingRecords:
     """Finds records by their offset, and the queue of each key. A record without a key has its own queue."""
@@ -14,6 +16,11 @@ class PendingRecords:
         self._records: dict[int, PendingRecord] = {}
         self._queues: dict[bytes | int, KeyQueue] = {}
         self.key_bytes = 0
+        self.running: set[int] = set()
+        """The offsets of the records whose handler was called, until the call ends."""
+        self._retries: set[int] = set()
+        self._first_retry = 0
+        """No offset in `_retries` is lower."""
 
     def __len__(self) -> int:
         return len(self._records)
@@ -75,6 +82,26 @@ class PendingRecords:
         else:
             records.remove(record)
         del self._records[record.offset]
+        self._retries.discard(record.offset)
+
+    def note_retry(self, offset: int) -> None:
+        """Note that a record has failed or is in the retry log."""
+        self._retries.add(offset)
+        self._first_retry = min(self._first_retry, offset)
+
+    def count_retries(self, in_progress: set[int]) -> int:
+        """Return the number of records from `note_retry`, without those in progress."""
+        return len(self._retries) - len(self._retries & in_progress)
+
+    def oldest_retry(self, at_most: int) -> int:
+        """Return the lowest offset from `note_retry`, or `at_most` if that is lower."""
+        if not self._retries:
+            return at_most
+        # Each commit asks, and a long retry log usually ends in order, so the next one is rarely far.
+        near = range(self._first_retry, self._first_retry + min(len(self._retries), NEAR_OFFSETS))
+        first = next(filter(self._retries.__contains__, near), None)
+        self._first_retry = min(self._retries) if first is None else first
+        return min(self._first_retry, at_most)
 
     def drop_if_unused(self, queue: KeyQueue) -> None:
         """Forget a key without records, unless a dead letter still affects it."""
@@ -86,7 +113,7 @@ class PendingRecords:
         """Release memory; the records are not used afterwards. Queues and their records refer to each other."""
         for queue in self._queues.values():
             queue.records.clear()
-        self._records, self._queues = {}, {}
+        self._records, self._queues, self.running, self._retries = {}, {}, set(), set()
 
     # Required contents of the retry log.
 

@@ -48,6 +48,7 @@ class RecordMoves:
         """Add the records that wait in the retry log, and schedule them."""
         for waiting in self._retry_state.waiting():
             record = self._records.add(waiting.offset, waiting.key)
+            self._records.note_retry(record.offset)
             record.queue.uses_retry_log = True
             record.stage, record.place, record.dead_letter = IN_RETRY_LOG, waiting.place, waiting.dead_letter
             record.tries, record.unwanted = waiting.tries.for_next_owner(), waiting.unwanted
@@ -109,6 +110,7 @@ class RecordMoves:
     def on_stored(self, record: PendingRecord, place: RecordLocation) -> None:
         """Record that the retry log has a copy of the record, so that it is not read from the source again."""
         record.stage, record.place = IN_RETRY_LOG, place
+        self._records.note_retry(record.offset)
         self._progress.release(record.offset)
         if record.pending_redrive is not None:
             redriven, record.pending_redrive = record.pending_redrive, None
@@ -220,6 +222,7 @@ class RecordMoves:
         elif record.stage is IN_MEMORY:
             record.stage = IN_RETRY_LOG
             self._progress.release(record.offset)
+        self._records.note_retry(record.offset)
         _reset_for_redrive(record, redriven)
         record.queue.uses_retry_log = True
 

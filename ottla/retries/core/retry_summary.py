@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-_PATTERN = re.compile(r";retries=(\d+),due_ms=(\d+),outage=([01])$")
+_PATTERN = re.compile(r";retries=(\d{1,18}),due_ms=(\d{1,19}),outage=([01])$")
 
 
 class RetrySummary(NamedTuple):

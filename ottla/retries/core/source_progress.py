@@ -6,7 +6,6 @@ Here, a record counts as finished once it is released: it was handled, or the re
 from collections.abc import Sequence
 
 from ottla.retries.core.finished_offsets import FinishedOffsets, decode, encode
-from ottla.retries.core.retry_summary import RetrySummary
 
 SPANS_MAX = 300
 """This many ranges of finished records beyond the committed offset fit into a commit's metadata, with room to spare."""
@@ -94,11 +93,18 @@ class SourceProgress:
         return len(range(start, end)) - finished
 
     @property
+    def passed(self) -> int:
+        """The number of offsets beyond `first_unfinished` that need no more work, including those without a record."""
+        unfetched = range(self._next, self._known_to)
+        finished_before = len(unfetched) - self.count_unfinished(unfetched) if unfetched else 0
+        return self._next + finished_before - self.needed - self._finished.low
+
+    @property
     def is_full(self) -> bool:
         """Whether a commit may soon be unable to list all finished records."""
         return self._finished.count >= SPANS_MAX
 
-    def position(self, summary: RetrySummary) -> tuple[int, str]:
+    def position(self) -> tuple[int, str]:
         """Return what to commit: the first unfinished offset, and as metadata the finished records beyond it."""
         finished = self._finished
-        return finished.low, encode(finished.low, finished.spans if finished.count else (), summary.text())
+        return finished.low, encode(finished.low, finished.spans if finished.count else ())

@@ -27,7 +27,8 @@ from ottla.cluster.console.views.problems import (
     node_problems,
     replaceable_nodes,
 )
-from ottla.cluster.metrics.reports import CommittedPosition, GroupState, PositionState
+from ottla.cluster.metrics.positions import CommittedPosition, PositionState
+from ottla.cluster.metrics.reports import GroupState
 from ottla.cluster.replication.next_record import NextRecord
 from ottla.common.hosts import Hosts
 from ottla.kraft.metadata.degradation import Degradation, Reason

@@ -11,7 +11,8 @@ from ottla.cluster.console.history.messages import NodeState, NodeVitals, Replic
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.topic_views import topic_summary
 from ottla.cluster.console.views.visible_groups import VisibleGroups
-from ottla.cluster.metrics.reports import GroupState, PositionState
+from ottla.cluster.metrics.positions import PositionState
+from ottla.cluster.metrics.reports import GroupState
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 

@@ -11,7 +11,8 @@ from ottla.cluster.metrics.cluster_facts import (
     uncommitted_records,
 )
 from ottla.cluster.metrics.exporter_names import families
-from ottla.cluster.metrics.reports import CommittedPosition, GroupReport
+from ottla.cluster.metrics.positions import CommittedPosition
+from ottla.cluster.metrics.reports import GroupReport
 from ottla.common.prometheus import SERIES_MAX, render
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 

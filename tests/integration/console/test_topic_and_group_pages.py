@@ -299,6 +299,8 @@ def test_a_stuck_group_stands_out_and_leads_to_its_record(cluster: LocalCluster,
     expect(notice).to_contain_text("stuck at offset 1 of parcels-0")
     expect(notice.locator("p")).to_have_count(2)
     expect(rows(page, "Members")).to_contain_text("parcels 0")
+    expect(page.locator(".stats")).to_contain_text(re.compile(r"Ready\s*1\D+In progress\s*1\D+Retries\s*0"))
+    expect(rows(page, "Jobs in progress")).to_contain_text(re.compile(r"parcels-0\s*1\s*a\s*1"))
     tab.check_page()
     send_orders(cluster, "parcels", [("a", {})] * 200)
     page.get_by_role("link", name="Show that record").click()

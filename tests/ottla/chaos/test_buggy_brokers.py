@@ -32,6 +32,7 @@ from ottla.cluster.groups.consumer import reconciliation
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.messaging.conditional.key_scan import KeyScan
+from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.log_results import LogRead
@@ -418,6 +419,16 @@ def released_records_stay_locked(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         SharePartition, "_release", lambda records, locked: records._put(locked._replace(deadline_ms=1 << 50))
     )
+
+
+QUEUE = ChaosScenario(
+    seconds=3, workload=replace(CLIENTS, groups=(("pull",),)), guarantees=Guarantees(8), simulator=SimulatorOptions()
+)
+
+
+@found_by(QUEUE, "invariant")
+def leased_jobs_count_as_ready(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(OutstandingRecords, "with_clients", lambda *_: ())
 
 
 @pytest.mark.parametrize("bug", BUGS)

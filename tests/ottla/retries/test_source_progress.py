@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from ottla.retries.core.retry_summary import RetrySummary
 from ottla.retries.core.source_progress import SPANS_MAX, SourceProgress
 from tests.support.seeds import seeds
 
@@ -25,7 +24,7 @@ def test_each_record_is_handled_once_across_gaps_restarts_and_compaction(seed: i
     while position < end or running:
         choice = rng.random()
         if choice < 0.02:
-            position, metadata = progress.position(RetrySummary(0, 0, False))
+            position, metadata = progress.position()
             progress, running = SourceProgress(position, metadata), []
             records -= set(rng.sample(range(end), 10))
             unfinished &= records

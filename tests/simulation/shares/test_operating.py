@@ -264,6 +264,21 @@ async def test_sessions_and_records_over_the_delivery_limit_are_counted() -> Non
         } == {"ottla_share_sessions": 1, "ottla_share_over_delivery_limit_total": 1}
 
 
+async def test_describe_lists_the_latest_offsets_that_were_given_up() -> None:
+    async with operated() as (cluster, admin, consumer):
+        resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_GROUP, name=GROUP)
+        await admin.alter_configs(resource, set_={"share.delivery.count.limit": "2"})
+        await cluster.leader(TOPIC).admin.catch_up()
+        await cluster.produce(5)
+        assert not await consumer.acknowledge(RELEASE, 1, 2)
+        for _ in range(2 + 2 * 10):
+            assert not await consumer.acknowledge(RELEASE, *await consumer.fetch(max_records=1))
+        await cluster.node(cluster.share_coordinator().node_id).leave()
+        group = await survey(admin, GROUP, cluster.wall_ms())
+        assert [partition["given_up"] for partition in as_json(group, [])["partitions"]] == [[*range(5, 15)], []]
+        assert f"{TOPIC}-0: the latest offsets that were given up at the delivery limit are 5, 6," in diagnose(group)[0]
+
+
 @pytest.mark.usefixtures("without_threads")
 async def test_the_console_joins_the_reports_of_all_coordinators(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_survey, "TREND_S", 5)

@@ -1,4 +1,4 @@
-// One group: its lag, why it does not move, its partitions and its members.
+// One group: its lag or its jobs, why it does not move, its partitions and its members.
 import { useRequest } from "../ui/api.js";
 import { Chart } from "../ui/chart.js";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Prose, Stat, Stats } from "../ui/components.js";
@@ -11,6 +11,7 @@ import { html } from "../ui/preact.js";
 import { useRights } from "../ui/session.js";
 import { Table } from "../ui/table.js";
 import { DeleteGroup, DeleteOffsets, ResetOffsets } from "./group/actions.js";
+import { Jobs, QueueFigures } from "./group/queue.js";
 import { behindMs, GroupStatus, statusOf } from "./group/status.js";
 
 const HISTORY_EVERY_MS = 5000;
@@ -171,7 +172,8 @@ export default function Group({ group }) {
     <${Loaded} result=${result}>${() => html`<${Reasons} diagnosis=${diagnosis} summary=${summary} rows=${rows} />`}<//>
     ${lag &&
     html`<${MissingNodes} nodes=${lag.missing_nodes}>The lag and its history may be incomplete.<//>
-      <${Figures} group=${group} summary=${summary} />
+      <${summary.queue ? QueueFigures : Figures} group=${group} summary=${summary} />
+      ${diagnosis?.jobs && html`<${Jobs} jobs=${diagnosis.jobs} count=${summary.queue?.in_progress ?? null} />`}
       <${History} group=${group} summary=${summary} />`}
     ${diagnosis && html`<${Tables} diagnosis=${diagnosis} rows=${rows} />`}
   <//>`;

@@ -11,6 +11,7 @@ import { behindMs, GroupStatus, statusOf } from "./group/status.js";
 const NAMES_MAX = 5;
 const ARROWS = { rising: "↗", falling: "↘" };
 const link = ({ group }) => html`<a href=${path`/groups/${group}`} title=${group}>${group}</a>`;
+const inProgress = ({ queue }) => queue?.in_progress ?? null;
 const toneOf = (row) => ["critical", "warning"].find((each) => each === statusOf(row).tone);
 
 function failures(key, label, page, width) {
@@ -26,13 +27,14 @@ const COLUMNS = [
   {
     key: "lag",
     label: "Lag",
-    hint: "Records after the committed offsets. For a share group, records that it has not completed",
+    hint: "Records that the group has not finished, without those in its retry log",
     numeric: true,
     width: "110px",
     cell: (row) => html`<span class="muted" title=${row.trend}>${row.lag > 0 && ARROWS[row.trend]}</span> ${atLeast(number(row.lag), row.unknown_lags)}`,
   },
   { key: "lag_s", label: "Behind by", numeric: true, optional: true, width: "110px", value: behindMs, cell: (row) => duration(behindMs(row)) },
   { key: "consumed_per_s", label: "Consumed", numeric: true, optional: true, format: rate, width: "100px" },
+  { key: "in_progress", label: "In progress", numeric: true, optional: true, width: "104px", value: inProgress, cell: (row) => row.queue && number(inProgress(row)) },
   failures("retries", "Retries", "/retries", "80px"),
   failures("dead_letters", "Dead letters", "/dead-letters", "114px"),
 ];

@@ -13,6 +13,7 @@ from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, NegativeAck
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
+from tests.support.callers import ANYBODY
 
 
 class Leaver:
@@ -80,9 +81,9 @@ async def test_settled_leases_are_forgotten_before_their_deadline() -> None:
     consumer.commits.take_outcomes.return_value = [], []
     consumer.take_records.side_effect = ([Mock(ack_id=f"{number}", size=1)] for number in range(100))
     group = PulledGroup(consumer, Mock())
-    await group.pull("unsettled", 1, 1, 1.0, 10.0)
+    await group.pull(ANYBODY, "unsettled", 1, 1, 1.0, 10.0)
     for number in range(1, 100):
-        await group.pull(f"{number}", 1, 1, 1.0, 43_200.0)
+        await group.pull(ANYBODY, f"{number}", 1, 1, 1.0, 43_200.0)
         group.return_unprocessed(f"{number}")
     assert len(group.leases._deadlines) <= 4
     running = asyncio.get_running_loop().create_task(group.run_until_idle())
@@ -100,7 +101,7 @@ async def test_a_disconnect_ends_the_wait_of_a_repeated_pull() -> None:
     began_s = loop.time()
     async with asyncio.TaskGroup() as tasks:
         for _ in range(2):
-            tasks.create_task(group.pull("repeated", 1, 1, 60.0, 10.0))
+            tasks.create_task(group.pull(ANYBODY, "repeated", 1, 1, 60.0, 10.0))
             await asyncio.sleep(1)
         group.return_unprocessed("repeated")
     assert loop.time() - began_s == pytest.approx(2)
@@ -122,7 +123,7 @@ async def test_a_busy_group_does_not_keep_the_ids_of_ended_leases(ending: str) -
     for number in range(20):
         ack_ids.add(ack_id := AckId(number))
         consumer.take_records.return_value = [SimpleNamespace(ack_id=ack_id, size=1)]
-        await group.pull(f"pull {number}", 1, 1, 1.0, 10.0)
+        await group.pull(ANYBODY, f"pull {number}", 1, 1, 1.0, 10.0)
         match ending:
             case "ack":
                 await group.acknowledge([ack_id])

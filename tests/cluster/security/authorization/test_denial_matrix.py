@@ -52,6 +52,7 @@ NOT_IN_REQUEST = {
     "DescribeTransaction": TOPIC,
     "ConsumerGroupDescribe": TOPIC,
     "Acknowledge": TOPIC,
+    "DescribeQueue": TOPIC,
     "ShareGroupDescribe": TOPIC,
     "ShareAcknowledge": TOPIC,
     "AlterShareGroupOffsets": TOPIC,

@@ -12,7 +12,7 @@ const STATUSES = [
   ["Falling behind", "warning", (group) => group.trend === "rising" && group.lag > 0],
   ["Rebalancing", "accent", (group) => group.members > 0 && group.state !== "Stable"],
   ["Catching up", "accent", (group) => group.trend === "falling" && group.lag > 0],
-  ["Behind", "warning", (group) => behindMs(group) > BEHIND_MS],
+  ["Behind", "warning", (group) => behindMs(group) > BEHIND_MS && group.queue?.ready !== 0],
   ["Lag unknown", "neutral", (group) => group.unknown_lags > 0 || (group.members > 0 && group.lag === null)],
   ["Reading", "ok", (group) => group.members > 0],
   ["Idle", "neutral", () => true],

@@ -19,6 +19,7 @@ from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
     heartbeat_response,
     own_times,
 )
+from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
 from ottla.cluster.listeners.grpc.handlers.groups.share_groups import fetch_start_offsets, reset_start_offsets
 from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
 from ottla.cluster.security.caller import Caller
@@ -58,6 +59,7 @@ class GrpcGroups:
         transactions: TransactionService,
         metadata: AdvertisedMetadata,
         admin: GrpcGroupAdmin,
+        queues: GrpcQueues,
     ) -> None:
         self._listener = listener
         self._groups = groups
@@ -66,6 +68,7 @@ class GrpcGroups:
         self._transactions = transactions
         self._metadata = metadata
         self._admin = admin
+        self._queues = queues
 
     async def FindCoordinator(self, request: pb.FindCoordinatorRequest, call: Call) -> pb.FindCoordinatorResponse:
         """Return the node id and address of the coordinator of each group and transactional id."""
@@ -230,6 +233,10 @@ class GrpcGroups:
     async def DescribeGroups(self, request: pb.DescribeGroupsRequest, call: Call) -> pb.DescribeGroupsResponse:
         """Describe groups with their members and assignments."""
         return await self._admin.describe_groups(call, list(request.group_ids))
+
+    async def DescribeQueue(self, request: pb.DescribeQueueRequest, call: Call) -> pb.DescribeQueueResponse:
+        """Count a group's jobs, and list those in progress."""
+        return await self._queues.describe_queue(call.caller, request.group_id)
 
     async def DeleteGroups(self, request: pb.DeleteGroupsRequest, call: Call) -> pb.DeleteGroupsResponse:
         """Delete groups together with their offsets, and name their topics that stay."""

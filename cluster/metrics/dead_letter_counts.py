@@ -1,12 +1,17 @@
 """Counts the dead letters that wait for a decision, by reading each record of a dead-letter topic once."""
 
+import asyncio
+from collections.abc import Callable
 from functools import partial
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.image import MetadataImage
 from ottla.records.record import Record
 from ottla.records.stream import decode_batches
+from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import DeadLetterDecision, DeadLetterVerdict, read
 from ottla.storage.disk_reads import read_without_blocking
 
@@ -17,7 +22,7 @@ OFFSETS_MAX = 200_000
 
 
 class DeadLetterCount:
-    """Follows one dead-letter topic on its leader. It reads only while a page is open."""
+    """Follows one dead-letter topic on its leader. It reads only when somebody asks for the count."""
 
     def __init__(self, partition: Partition) -> None:
         self._partition = partition
@@ -76,3 +81,36 @@ class DeadLetterCount:
                     self._waiting[number - self._start] = decoded.verdict is DeadLetterVerdict.EDITED
         elif decoded is not None:
             self._waiting[-1] = 1
+
+
+class DeadLetterCounts:
+    """Follows the dead-letter topics that this node leads."""
+
+    def __init__(self, replicas: ReplicaManager) -> None:
+        self._replicas = replicas
+        self._counts: dict[tuple[Partition, int], DeadLetterCount] = {}
+        self._reading = asyncio.Lock()
+
+    async def count_waiting(self, reads_max: int, group: str | None = None) -> dict[str, int | None]:
+        """Return `DeadLetterCount.waiting` by topic, for one group or all. A later call reads on where this ends."""
+        async with self._reading:
+            led = [
+                (partition, partition.leader_epoch)
+                async for partition in in_slices(list(self._replicas.led()))
+                if partition.topic.endswith(f".{topic_names.DEAD_LETTERS}") and not partition.identity.partition
+            ]
+            self._counts = {key: self._counts.get(key) or DeadLetterCount(key[0]) for key in led}
+            only = None if group is None else topic_names.dead_letters(group)
+            counts = {key[0].topic: count for key, count in self._counts.items() if only in (None, key[0].topic)}
+            for count in counts.values():
+                while reads_max and count.is_behind:
+                    reads_max -= 1
+                    await count.read_more()
+            return {topic: count.waiting async for topic, count in in_slices(counts.items(), 10)}
+
+
+def dead_letters_of(group: str, image: MetadataImage, reported: Callable[[int, str], int | None]) -> int | None:
+    """Return a group's dead letters that wait, or None if that is unknown. `reported` takes a node and a topic."""
+    topic = topic_names.dead_letters(group)
+    partition = image.partition(topic, 0)
+    return 0 if partition is None else reported(partition.leader, topic)

@@ -1,0 +1,160 @@
+"""A group's position in one partition, and its lag and its jobs there. The metrics, the console and DescribeQueue all
+measure them here. Pure.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from ottla.cluster.replication.next_record import NextRecord
+from ottla.retries.core.partition_work import PartitionWork
+from ottla.retries.core.queue_figures import QueueFigures, count_jobs, total_figures
+
+
+class CommittedPosition(Struct, frozen=True, array_like=True):
+    """The committed offset of a group in one partition."""
+
+    topic: str
+    partition: int
+    offset: int
+
+
+class PositionState(Struct, frozen=True, array_like=True, gc=False):
+    """A committed offset, with what the console needs to judge its progress."""
+
+    topic: str
+    partition: int
+    offset: int
+    committed_ms: int = 0
+    offset_before: int = -1
+    """The offset at the time that trends compare with, or -1 if it is unknown."""
+    is_pending: bool = False
+    """Whether an open transaction has the next offset."""
+    complete_count: int | None = None
+    """The later records that are finished, in a queue, and in a share group, where `offset` is the start offset."""
+    work: PartitionWork | None = None
+    """Only in a queue."""
+    given_up: Sequence[int] = ()
+    """The latest offsets that a share group has given up. Only the report of a single group has them."""
+
+    @property
+    def progress(self) -> int:
+        """The number of offsets that the group has finished with. `offset_before` is an earlier value of it."""
+        return self.offset + (self.complete_count or 0)
+
+    def lag(self, log_start: int, high_watermark: int) -> int:
+        """Return the records that are left. A stored start offset follows the log's start only when it is loaded."""
+        if self.work is not None:
+            return max(high_watermark - max(self.work.offset + self.work.passed, log_start), 0)
+        return max(
+            high_watermark - (self.progress if self.complete_count is None else max(self.progress, log_start)), 0
+        )
+
+    @property
+    def next_to_read(self) -> CommittedPosition:
+        """Where the lag begins."""
+        return CommittedPosition(self.topic, self.partition, self.offset if self.work is None else self.work.offset)
+
+    @property
+    def oldest_retry(self) -> CommittedPosition | None:
+        """The oldest record in the retry log, if it precedes the lag."""
+        work = self.work
+        if work is None or work.oldest is None or work.oldest >= work.offset:
+            return None
+        return CommittedPosition(self.topic, self.partition, work.oldest)
+
+    def records_to_look_up(self, high_watermark: int) -> Iterator[CommittedPosition]:
+        """Yield the positions whose records `measure` needs."""
+        if 0 <= self.next_to_read.offset < high_watermark:
+            yield self.next_to_read
+        if self.oldest_retry is not None:
+            yield self.oldest_retry
+
+
+class HostedWork(Struct, frozen=True, array_like=True, gc=False):
+    """A node's report of a partition that it reads for the clients of Consume or Pull."""
+
+    topic: str
+    partition: int
+    work: PartitionWork
+
+
+HostedGroups = dict[str, list[HostedWork]]
+"""The partitions that one node reads, by group. Other nodes may coordinate the groups."""
+
+
+class Job(Struct, frozen=True, array_like=True):
+    """A record that a worker has. A commit says nothing about the worker and the key of a handler's call."""
+
+    topic: str
+    partition: int
+    offset: int
+    delivery: int
+    began_ms: int
+    principal: str = ""
+    host: str = ""
+    key: bytes | None = None
+    left_ms: int | None = None
+    """The time until the deadline, if there is one."""
+    is_hosted: bool = False
+
+
+class Backlog(NamedTuple):
+    """What a group has left to do in one partition. None is unknown."""
+
+    lag: int | None = None
+    lag_s: float | None = None
+    """The age of the first record of the lag."""
+    queue: QueueFigures | None = None
+    """None if the partition is not read as a queue."""
+
+
+def with_hosted_work(
+    group: str, positions: Sequence[PositionState], nodes: Iterable[HostedGroups]
+) -> list[PositionState]:
+    """Return a group's positions with the reports of their owners, which know more than the last commits."""
+    hosted = {(each.topic, each.partition): each.work for node in nodes for each in node.get(group, ())}
+    if not hosted:
+        return list(positions)
+    return [replace(at, work=hosted.get((at.topic, at.partition), at.work)) for at in positions]
+
+
+def measure(
+    position: PositionState,
+    bounds: tuple[int, int] | None,
+    records: Mapping[CommittedPosition, NextRecord],
+    now_ms: int,
+) -> Backlog:
+    """Return a group's backlog in one partition.
+
+    Args:
+        bounds: The log start offset and the high watermark; None if the leader has not answered.
+        records: Those of `records_to_look_up`, as far as they were found.
+    """
+    work = position.work
+    if bounds is None or position.offset < 0:
+        return Backlog(queue=None if work is None else count_jobs(work, None, None))
+    first = position.next_to_read
+    record = records.get(first) or NextRecord(first.offset)
+    # Markers and aborted records may be all that is left.
+    lag = position.lag(*bounds) if record.offset < bounds[1] else 0
+    lag_s = _age_s(record, now_ms) if lag else 0.0
+    if work is None:
+        return Backlog(lag, lag_s)
+    oldest_job_s = None if work.oldest is None else lag_s
+    if (retry := position.oldest_retry) is not None:
+        oldest_job_s = _age_s(records.get(retry) or NextRecord(retry.offset), now_ms)
+    return Backlog(lag, lag_s, count_jobs(work, lag, oldest_job_s))
+
+
+def group_figures(partitions: Sequence[QueueFigures | None], *, has_uncommitted: bool) -> QueueFigures | None:
+    """Return the figures of a group, given each `Backlog.queue`. Returns None if the group is no queue."""
+    if not any(partitions):
+        return None
+    return QueueFigures() if has_uncommitted else total_figures(part or QueueFigures() for part in partitions)
+
+
+def _age_s(record: NextRecord, now_ms: int) -> float | None:
+    return None if record.timestamp_ms < 0 else max(now_ms - record.timestamp_ms, 0) / 1000

@@ -1,0 +1,89 @@
+"""What the owner of a partition knows about its unfinished records, and how a commit's metadata carries that.
+
+A node reports it for the clients of Consume and Pull when it is asked, so a delivery needs no commit. Nobody can ask an
+app, so its regular commits also say which calls are running. The last commit stands for a partition without an owner.
+
+The fields lie between the finished ranges and the `RetrySummary`, where earlier releases ignore them. They have no
+keys: whoever may describe a group can read its commits.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from ottla.retries.core import finished_offsets, retry_summary
+
+CALLS_MAX = 20
+"""The running calls that are listed for a group, and so for each of its partitions."""
+LISTING_BYTES = 2500
+"""A commit with longer ranges lists no calls, so that it stays below the default of `offset.metadata.max.bytes`."""
+
+_NUMBER = r"(\d{1,18})"
+_OLDEST = re.compile(f";oldest={_NUMBER}")
+_LEASED = re.compile(f";leased_until={_NUMBER}")
+_COUNTS = re.compile(f";work={_NUMBER},{_NUMBER},{_NUMBER}")
+_CALL = re.compile(f";call={_NUMBER},{_NUMBER},{_NUMBER}")
+
+
+class RunningCall(NamedTuple):
+    """A call of a handler, or a delivery to a client. The oldest sorts first."""
+
+    began_ms: int
+    offset: int
+    attempt: int
+
+
+class PartitionWork(Struct, frozen=True, array_like=True, gc=False):
+    """The unfinished records of a partition, apart from those that only its end offset can tell. None is unknown."""
+
+    offset: int
+    """The first offset that is neither finished nor in the retry log."""
+    passed: int = 0
+    """How many later offsets are finished, are in the retry log, or have no record."""
+    in_retry_log: int = 0
+    oldest: int | None = None
+    """The offset of the first unfinished record, also of one in the retry log. It is `offset` at most."""
+    in_progress: int | None = None
+    retrying: int | None = None
+    """The records that have failed or are in the retry log, and are not in progress."""
+    leased_until_ms: int = 0
+    """The last deadline of the leases that the owner has left to the next one."""
+
+
+def work_fields(work: PartitionWork, calls: Iterable[RunningCall] = ()) -> str:
+    """Return the fields for a commit's metadata that its offset, its ranges and its `RetrySummary` do not imply."""
+    fields = [f";oldest={work.oldest}"] if work.in_retry_log else []
+    if work.leased_until_ms:
+        fields.append(f";leased_until={work.leased_until_ms}")
+    if work.in_progress is not None:
+        fields.append(f";work={work.passed},{work.in_progress},{work.retrying}")
+    return "".join((*fields, *(f";call={began_ms},{offset},{attempt}" for began_ms, offset, attempt in calls)))
+
+
+def finished_count(offset: int, metadata: str) -> int:
+    """Return how many offsets beyond a committed one the commit lists as finished."""
+    return sum(span.end - span.start for span in finished_offsets.decode(offset, metadata))
+
+
+def work_in(offset: int, metadata: str) -> PartitionWork | None:
+    """Return what a commit says. Returns None if it comes from a plain consumer, or from a reset."""
+    if finished_offsets.is_reset(offset, metadata):
+        return None
+    in_retry_log = retry_summary.read(metadata).waiting
+    oldest, leased, counts = (pattern.search(metadata) for pattern in (_OLDEST, _LEASED, _COUNTS))
+    return PartitionWork(
+        offset=offset,
+        passed=int(counts[1]) if counts else finished_count(offset, metadata),
+        in_retry_log=in_retry_log,
+        oldest=int(oldest[1]) if oldest else None if in_retry_log else offset,
+        in_progress=int(counts[2]) if counts else None,
+        retrying=int(counts[3]) if counts else None,
+        leased_until_ms=int(leased[1]) if leased else 0,
+    )
+
+
+def calls_in(metadata: str) -> list[RunningCall]:
+    """Return the calls that a commit lists."""
+    return [RunningCall(*map(int, numbers)) for numbers in _CALL.findall(metadata)[:CALLS_MAX]]

@@ -1,0 +1,234 @@
+"""All views of a queue say the same about its jobs, and that is what its workers have done."""
+
+import asyncio
+import re
+from contextlib import AsyncExitStack, asynccontextmanager
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import astuple, replace
+
+import ottla
+from ottla import Admin
+from ottla.cli.console import top_screen
+from ottla.cli.groups_output import as_json, print_group
+from ottla.client.group_diagnosis import diagnose
+from ottla.client.group_survey import survey
+from ottla.client.maintenance.group_reset import require_inactive
+from ottla.client.offset_reset import OffsetResetError
+from ottla.cluster.console.views import state_survey
+from ottla.cluster.console.views.state_sources import StateSources
+from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
+from ottla.cluster.metrics import exporter_names
+from ottla.cluster.metrics.reports import Reporter
+from ottla.cluster.node.node_sampling import observe_broker
+from ottla.retries.core.partition_work import CALLS_MAX
+from ottla.v1 import messaging_pb2 as pb
+from tests.simulation.brokers import TOPIC, connect_clients
+from tests.simulation.messages.queues import GROUP, job_queue, next_records
+from tests.simulation.messages.test_leases import LONG_MS, change_coordinator, coordinator, until_idle
+from tests.support.callers import ANYBODY
+
+pytestmark = pytest.mark.virtual_time
+
+METRICS = ("ready", "in_progress", "retries", "oldest_job_age_seconds", "dead_letters")
+
+
+class Views:
+    """Looks at a queue with `ottla groups describe`, the metrics and the console."""
+
+    def __init__(self, queue, admin, sources):
+        self.cluster, self.admin, self._sources = queue.cluster, admin, sources
+
+    async def described(self):
+        return await survey(self.admin, GROUP, self.cluster.wall_ms())
+
+    async def summary(self):
+        state = await self._sources.survey.current_state()
+        return (await self._sources.groups.groups_of(state, self._sources.rights_of(ANYBODY)))[GROUP].summary
+
+    async def figures(self):
+        """Return the figures in the order of METRICS, and the lag, after checking that all views agree."""
+        await asyncio.sleep(1)
+        group, summary = await self.described(), await self.summary()
+        families = await exporter_names.families(await self.cluster.brokers()[0].survey.collect_facts())
+        metrics = {family.name: value for family in families for labels, value, *_ in family.samples if GROUP in labels}
+        shown = (*astuple(group.queue.figures), group.queue.dead_letters, group.known_lag)
+        scraped = [metrics.get(f"ottla_consumergroup_{name}") for name in METRICS]
+        assert (*scraped, metrics.get("kafka_consumergroup_lag")) == pytest.approx(shown, abs=0.9)
+        assert (*astuple(summary.queue), summary.dead_letters, summary.lag) == pytest.approx(shown, abs=0.9)
+        return shown
+
+    async def counts(self):
+        """Return ready, in progress, retries and dead letters."""
+        ready, in_progress, retries, _, dead_letters, _ = await self.figures()
+        return ready, in_progress, retries, dead_letters
+
+
+@pytest.fixture(autouse=True)
+def _without_threads(monkeypatch):
+    async def call(function, *arguments):
+        return function(*arguments)
+
+    monkeypatch.setattr(asyncio, "to_thread", call)
+
+
+@asynccontextmanager
+async def watched(*published):
+    async with job_queue(*published) as queue, asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
+        cluster = queue.cluster
+        observers = {broker: observe_broker(broker, [], None) for broker in cluster.brokers()}
+        for observer in observers.values():
+            stack.callback(tasks.create_task(observer.run_observer()).cancel)
+        broker = next(broker for broker in observers if not broker.coordinators.has(GROUP))
+        sources = StateSources(observers[broker], broker.survey, broker.authorizer)
+        async with Admin(connect_clients(cluster)) as admin:
+            yield queue, Views(queue, admin, sources)
+
+
+async def test_jobs_that_are_finished_behind_a_slow_one_are_no_lag(capsys, monkeypatch):
+    monkeypatch.setattr(state_survey, "TREND_S", 5)
+    async with watched() as (queue, views):
+        await queue.publish("slow", key="order-7")
+        await queue.publish(*map(str, range(199)))
+        slow = await queue.pull(max_records=1, ack_deadline_ms=LONG_MS)
+        assert len(await queue.work(max_wait_ms=1000)) == 199
+        await asyncio.sleep(20)
+        assert await views.figures() == (0, 1, 0, pytest.approx(23, abs=2), 0, 1)
+        assert not (await views.summary()).stuck
+        group = await views.described()
+        assert [partition.offset_lag for partition in group.partitions] == [200], "as Kafka's tools show it"
+        assert diagnose(group) == ["The group is consuming: 0 jobs are ready, 1 in progress."]
+        (job,) = as_json(group, [])["queue"]["jobs"]
+        assert job.pop("time_left_ms") == pytest.approx(LONG_MS - 23_000, abs=2000)
+        worker = {"principal": ANYBODY.principal, "host": ANYBODY.host}
+        assert job == {"topic": TOPIC, "partition": 0, "offset": 0, "key": "order-7", "delivery": 1, **worker}
+        capsys.readouterr()
+        print_group(group, [], "offsets", verbose=False)
+        assert re.search(
+            rf"\n0 +1 +0 +0 +2\d s\n.*\n{TOPIC} +0 +0 +order-7 +1 .* 7\d s\n", capsys.readouterr().out, re.DOTALL
+        )
+        await queue.ack(slow)
+        assert await views.figures() == (0, 0, 0, 0, 0, 0)
+
+
+async def test_each_job_is_in_one_count_with_and_without_workers():
+    async with watched(*"abcdefg") as (queue, views):
+        stored, short, rejected, done, held = await queue.pull(max_records=5, ack_deadline_ms=LONG_MS)
+        assert await views.counts() == (2, 5, 0, 0)
+        await queue.nack([stored], delay_ms=3_600_000)
+        await queue.nack([short], delay_ms=3000)
+        await queue.nack([rejected], reject=True)
+        await queue.ack([done])
+        assert await views.counts() == (2, 1, 2, 1)
+        *_, table = top_screen._tables(Mock(nodes=[], busiest_topics=[], slowest_groups=[await views.summary()]))
+        assert [str(cell) for column in table.columns[:5] for cell in column.cells] == [GROUP, "2", "1", "2", "1"]
+        await asyncio.sleep(4)
+        assert await views.counts() == (2, 1, 2, 1), "a retry that is due still waits"
+        await queue.ack([held])
+        assert sorted(await queue.work(max_wait_ms=1000)) == ["b", "f", "g"]
+        await until_idle(queue)
+        await queue.publish("h")
+        assert await views.figures() == (1, 0, 1, pytest.approx(40, abs=5), 1, 1), "the oldest is in the retry log"
+
+
+async def test_the_list_has_the_oldest_jobs_of_a_stream():
+    async with watched(*map(str, range(50))) as (queue, views):
+        async with queue.stream(max_outstanding_records=30) as line:
+            records = await next_records(line)
+            line.say(pb.ConsumeRequest(ack=[records[1].ack_id]))
+            assert await views.counts() == (19, 30, 0, 0)
+            listed = (await views.described()).queue.jobs
+            assert [job.offset for job in listed] == [0, *range(2, CALLS_MAX + 1)]
+            assert {(job.principal, job.host, job.time_left_ms) for job in listed} == {(*ANYBODY[:2], None)}
+        assert await views.counts() == (49, 0, 0, 0)
+
+
+async def test_handlers_report_their_calls_in_their_commits():
+    release = asyncio.Event()
+    async with watched() as (queue, views):
+        app = ottla.App(GROUP, bootstrap=connect_clients(queue.cluster))
+
+        @app.listen(TOPIC, retry=ottla.Retry(backoff=ottla.Exponential("1h", "2h")))
+        async def handle(job: str) -> None:
+            if job == "slow":
+                await release.wait()
+            if job == "fails":
+                raise ValueError(job)
+
+        await queue.publish("fails", "done")
+        await queue.publish("slow", "behind", key="k")
+        async with app:
+            await asyncio.sleep(5)
+            assert await views.counts() == (1, 1, 1, 0)
+            group = await views.described()
+            host = group.members[0].host.lstrip("/")
+            assert group.queue.jobs == ((TOPIC, 0, 2, b"k", 1, "", host, None),)
+            release.set()
+            assert await views.counts() == (0, 0, 1, 0)
+        assert await views.counts() == (0, 0, 1, 0)
+
+
+async def test_leases_are_unknown_until_the_next_coordinator_has_resumed_them(capsys):
+    async with watched("a", "b") as (queue, views):
+        (leased,) = await queue.pull(max_records=1, ack_deadline_ms=LONG_MS)
+        await change_coordinator(queue, "move")
+        assert await views.counts() == (None, None, None, 0)
+        capsys.readouterr()
+        print_group(await views.described(), [], "offsets", verbose=False)
+        assert re.search(r"\nunknown +unknown +unknown +0 ", capsys.readouterr().out)
+        assert not await queue.settle(extend=[leased.ack_id])
+        assert await views.counts() == (1, 1, 0, 0)
+        assert [job.principal for job in (await views.described()).queue.jobs] == [ANYBODY.principal]
+
+
+async def test_the_jobs_of_a_node_that_reports_none_are_unknown(monkeypatch):
+    report = Reporter.report
+
+    async def of_earlier_release(reporter, only=None):
+        return replace(await report(reporter), hosted={}, dead_letters={})
+
+    async with watched("a", "b") as (queue, views):
+        await queue.nack(await queue.pull(max_records=1), reject=True)
+        await queue.pull(ack_deadline_ms=LONG_MS)
+        assert await views.counts() == (0, 1, 0, 1)
+        monkeypatch.setattr(Reporter, "report", of_earlier_release)
+        group = await views.described()
+        assert (*astuple(group.queue.figures)[:3], group.queue.dead_letters, group.lag) == (None, None, None, None, 1)
+        assert f"The jobs in {TOPIC}-0 are unknown" in diagnose(group)[0]
+
+
+async def test_keys_need_the_right_to_read_and_figures_the_right_to_describe():
+    class Rights:
+        enabled = True
+
+        def __init__(self, *allowed):
+            self.allowed = allowed
+
+        def allows(self, _caller, request, _kind, name):
+            return name == TOPIC and request in self.allowed
+
+    async with job_queue() as queue:
+        await queue.publish("a", key="k" * 1000)
+        await queue.pull(ack_deadline_ms=LONG_MS)
+        broker = coordinator(queue)
+        reader, onlooker, stranger = [
+            await GrpcQueues(broker.survey, broker.messaging.queues, rights).describe_queue(ANYBODY, GROUP)
+            for rights in (Rights("DescribeQueue", "Read"), Rights("DescribeQueue"), Rights())
+        ]
+    assert [job.key for job in reader.jobs] == [b"k" * 256]
+    assert [job.HasField("key") for job in onlooker.jobs] == [False]
+    assert (onlooker.figures.in_progress, onlooker.HasField("dead_letters")) == (1, False)
+    assert [field.name for field, _ in stranger.ListFields()] == ["pull_member_leaves_in_ms"]
+
+
+@pytest.mark.parametrize(("deadline_ms", "wait_s"), [(LONG_MS, 100), (1000, 30)])
+async def test_a_reset_says_how_long_to_wait_for_a_stopped_worker(deadline_ms, wait_s):
+    async with watched("a") as (queue, views):
+        await queue.pull(ack_deadline_ms=deadline_ms)
+        with pytest.raises(OffsetResetError, match="its only member serves Pull") as refusal:
+            await require_inactive(views.admin, GROUP)
+        said_s = int(re.search(r"wait (\d+) s", str(refusal.value))[1])
+        assert wait_s <= said_s <= wait_s + 2
+        await asyncio.sleep(said_s)
+        await require_inactive(views.admin, GROUP)
