@@ -16,8 +16,6 @@ from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from nodes import Nodes
 
 WORK_MS = int(os.environ.get("WORK_MS", "0"))
-# How many records `process` finishes in a second. A stopping node waits only five seconds for those in flight.
-RECORDS_PER_SECOND = max(1, 1000 // max(WORK_MS, 50))
 
 log = logging.getLogger(__name__)
 stopping = threading.Event()
@@ -33,14 +31,7 @@ def process(received: pb.ReceivedRecord) -> None:
 
 def consume(client: MessagingServiceStub, topic: str) -> None:
     """Process the records of one stream until it ends."""
-    subscription = pb.Subscription(
-        group="billing",
-        topics=[topic],
-        text=True,
-        max_outstanding_records=RECORDS_PER_SECOND,
-        max_deliveries=5,
-        keepalive_ms=1000,
-    )
+    subscription = pb.Subscription(group="billing", topics=[topic], text=True, max_deliveries=20, keepalive_ms=1000)
     requests = queue.SimpleQueue[pb.ConsumeRequest | None]()
     requests.put(pb.ConsumeRequest(subscribe=subscription))
     stream = client.Consume(iter(requests.get, None))
@@ -52,9 +43,10 @@ def consume(client: MessagingServiceStub, topic: str) -> None:
             for received in response.records:
                 try:
                     process(received)
-                except Exception:
+                except Exception as error:
                     log.exception("delivery %d failed", received.delivery)
-                    requests.put(pb.ConsumeRequest(nack=[pb.Nack(ack_id=received.ack_id, delay_ms=1000)]))
+                    reason = pb.FailureReason(name=type(error).__name__, message=str(error))
+                    requests.put(pb.ConsumeRequest(nack=[pb.Nack(ack_id=received.ack_id, reason=reason)]))
                 else:
                     requests.put(pb.ConsumeRequest(ack=[received.ack_id]))
     finally:

@@ -35,7 +35,7 @@ def acknowledge(request: pb.AcknowledgeRequest) -> None:
     for _ in range(20):
         try:
             if nodes.current.Acknowledge(request, timeout=2).ack_lost:
-                log.warning("the lease has ended, so the job runs again")
+                log.warning("the lease has ended, so the job may run again")
             return
         except grpc.RpcError as error:
             nodes.fail_over(error)
@@ -50,7 +50,8 @@ def run(received: pb.ReceivedRecord) -> None:
             acknowledge(pb.AcknowledgeRequest(group=GROUP, extend=[received.ack_id]))
     if error := job.exception():
         log.error("delivery %d failed", received.delivery, exc_info=error)
-        acknowledge(pb.AcknowledgeRequest(group=GROUP, nack=[pb.Nack(ack_id=received.ack_id, delay_ms=1000)]))
+        reason = pb.FailureReason(name=type(error).__name__, message=str(error))
+        acknowledge(pb.AcknowledgeRequest(group=GROUP, nack=[pb.Nack(ack_id=received.ack_id, reason=reason)]))
     else:
         acknowledge(pb.AcknowledgeRequest(group=GROUP, ack=[received.ack_id]))
 
@@ -62,8 +63,7 @@ pull = pb.PullRequest(
     group=GROUP,
     topics=[topic],
     text=True,
-    max_records=1,
-    max_deliveries=5,
+    max_deliveries=20,
     ack_deadline_ms=DEADLINE_S * 1000,
     max_wait_ms=1000,  # short, so that an idle worker stops soon
 )

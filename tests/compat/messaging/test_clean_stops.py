@@ -25,10 +25,12 @@ LANGUAGES = [*(pytest.param(name, marks=pytest.mark.needs(name)) for name in ("g
 TOPIC = "orders"
 WORK_MS = 50
 PER_SECOND = 1000 // WORK_MS
+WINDOW = 2 * PER_SECOND
+"""By default, a node sends about two seconds of work ahead."""
 BACKLOG = 400
 """Two workers need twice as long for these records as a stopping node waits for acknowledgements."""
-NACK_DELAY_S = 1.0
-"""The shortest delay that an example may ask for."""
+NACK_DELAY_S = 0.8
+"""The default delay after the first nack: a second, less its jitter."""
 
 
 @contextmanager
@@ -63,7 +65,7 @@ def wait_until(condition: Callable[[], object], *outputs: Path) -> None:
 
 def wait_until_busy(*outputs: Path) -> None:
     """Wait until each worker has printed more records than it may have had in flight."""
-    goals = {output: len(values(output)) + PER_SECOND + 1 for output in outputs}
+    goals = {output: len(values(output)) + WINDOW + 1 for output in outputs}
     wait_until(lambda: all(len(values(output)) >= goal for output, goal in goals.items()), *outputs)
 
 
@@ -89,7 +91,7 @@ def test_planned_stops_repeat_no_record_and_a_failed_one_returns_later(language:
             before = len(values(first, second))
             assert (one.wait(LIMIT_S), two.wait(LIMIT_S)) == (0, 0), errors(first, second)
             # Each may finish a response before it drains, and then the records in flight. The rest is for the signal.
-            assert len(values(first, second)) - before <= 2 * 3 * PER_SECOND
+            assert len(values(first, second)) - before <= 2 * (2 * WINDOW + PER_SECOND)
 
         with worker(programs, addresses, last) as process:
             wait_until(lambda: len(set(values(*outputs))) == 4 * BACKLOG, last)

@@ -36,5 +36,8 @@ def test_a_job_outlasts_its_deadline_and_sigterm_and_a_failed_one_returns_later(
                 publish(cluster, ["rotten"])
                 wait_until(lambda: values(other).count("rotten") >= 2, other)
                 assert time.monotonic() - began_s >= NACK_DELAY_S
+                wait_until(
+                    lambda: "ValueError: the fruit is rotten" in ottla(cluster, "retries", "list", "jobs"), other
+                )
     assert values(slow) == ["apple"]
     assert set(values(other)) == {"rotten"}
