@@ -107,7 +107,7 @@ def test_the_table_of_clients_has_the_versions_that_are_pinned() -> None:
 
 def test_the_readme_and_the_grpc_guide_quote_the_measured_rates() -> None:
     results = (ROOT / "benchmarks/results/grpc.md").read_text("utf-8")
-    guide = re.findall(r"(?m)\| ([\d,]+) \|$", (ROOT / "docs/guides/grpc.md").read_text("utf-8"))
+    guide = re.findall(r"(?m)\| ([\d,]+) \|$", (ROOT / "docs/guides/grpc/publishing.md").read_text("utf-8"))
     (readme,) = re.findall(r"gRPC callers \| ([\d,]+), or ([\d,]+)", (ROOT / "README.md").read_text("utf-8"))
     assert set(readme) <= set(guide) <= set(re.findall(r"\| Ottla \| ([\d,]+) ", results))
 

@@ -16,6 +16,7 @@ from tests.support.tracked import ROOT, tracked
 
 EXAMPLES = ROOT / "examples/grpc"
 GUIDE, REFERENCE = ROOT / "docs/guides/grpc.md", ROOT / "docs/reference/grpc.md"
+PUBLISHING, WORKERS, STATE = (ROOT / f"docs/guides/grpc/{name}.md" for name in ("publishing", "workers", "state"))
 GROUP = "billing"
 DOWNLOAD = re.compile(r"pip install|mod download|npm ci|dependency:|cargo fetch")
 RUN = re.compile(r'echo "apple hello" \| (.+) (127\S+) orders\n(.+) \2 orders\n')

@@ -17,7 +17,7 @@ from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.compat.clients.programs import go
-from tests.compat.messaging.programs import EXAMPLES, GUIDE, REFERENCE, blocks
+from tests.compat.messaging.programs import EXAMPLES, GUIDE, PUBLISHING, REFERENCE, STATE, WORKERS, blocks
 from tests.compat.messaging.stopping_server import stopping_server
 from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
@@ -33,7 +33,8 @@ ENVOY = (ROOT / "deploy/envoy/envoy.yaml").read_text("utf-8")
 def test_the_commands_of_the_guide_work_on_a_new_cluster(tmp_path: Path) -> None:
     """Local nodes take the place of the containers."""
     (grpcurl,) = go(MODULE, GRPCURL, tmp_path / "grpcurl")
-    start, publish, read, curl = blocks(GUIDE, "sh")
+    start, publish, read = blocks(GUIDE, "sh")
+    (curl,) = blocks(STATE, "sh")
     _, create = start.splitlines()
     with three_nodes(tmp_path / "cluster") as cluster:
         ottla(cluster, *create.removeprefix("docker compose exec node1 ottla ").split())
@@ -72,7 +73,8 @@ def test_grpcurl_logs_in_as_the_reference_says(tmp_path: Path) -> None:
 def test_the_code_of_the_guide_is_from_the_python_example() -> None:
     sources = [path.read_text("utf-8") for path in EXAMPLES.glob("python/*.py")]
     lines = {line.strip() for source in sources for line in source.splitlines()}
-    assert {line.strip() for line in "".join(blocks(GUIDE, "python")).splitlines()} - lines == {"..."}
+    code = "".join(block for page in (PUBLISHING, WORKERS, STATE) for block in blocks(page, "python"))
+    assert {line.strip() for line in code.splitlines()} - lines == {"..."}
 
 
 def test_the_service_config_repeats_calls_and_limits_their_time(ottla_cluster: Cluster) -> None:
