@@ -44,8 +44,9 @@ async def _difference(admin: Admin, partitions: list[TopicPartition], group: str
     queue = await admin.describe_queue(group)
     after, (starts, ends) = ledger.state(now_s()), await bounds(admin, partitions)
     figures = queue.figures
-    if len(figures.ListFields()) < len(figures.DESCRIPTOR.fields) or not queue.HasField("dead_letters"):
-        return "a figure is unknown"
+    # The age may stay unknown, because no figure is worth a download of a tiered record.
+    if not all(map(figures.HasField, ("ready", "in_progress", "retries"))) or not queue.HasField("dead_letters"):
+        return "a count is unknown"
     if any(starts.values()):
         # Retention has deleted records, and no client knows which of them were finished.
         return ""
