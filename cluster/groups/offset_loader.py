@@ -8,7 +8,6 @@ from uuid import UUID
 from ottla.cluster.groups.offsets import OFFSETS_PER_STEP, CommittedOffset, CommittedOffsets, OffsetPartition
 from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import OFFSET_KINDS, OffsetCommitKey, OffsetCommitValue, decode_record
-from ottla.migrations.commits import with_repeated_offset
 from ottla.records.transactions import Marker
 from ottla.wire.errors import WireError
 from ottla.wire.primitives import read_uvarint
@@ -110,7 +109,6 @@ def _decoded(key: bytes, value: bytes) -> tuple[str, OffsetPartition, CommittedO
     if not length_plus_one or metadata_at + length_plus_one - 1 != metadata_end:
         return None
     (index,) = _INDEX.unpack_from(key, index_at)
-    metadata = with_repeated_offset(offset, metadata)
     position = CommittedOffset(offset, leader_epoch, metadata, committed_ms, -1, _shared_id(topic_id))
     return group, OffsetPartition(topic, index), position
 

@@ -13,7 +13,6 @@ from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue
 from ottla.cluster.groups.step import GroupStep
-from ottla.migrations.commits import with_repeated_offset
 from ottla.records.transactions import Marker
 
 OFFSETS_PER_STEP = 500
@@ -244,9 +243,8 @@ class CommittedOffsets:
 
 
 def _offset_of(value: OffsetCommitValue) -> CommittedOffset:
-    metadata = with_repeated_offset(value.offset, value.metadata)
     return CommittedOffset(
-        value.offset, value.leader_epoch, metadata, value.commit_timestamp, value.expire_timestamp, value.topic_id
+        value.offset, value.leader_epoch, value.metadata, value.commit_timestamp, value.expire_timestamp, value.topic_id
     )
 
 

@@ -137,8 +137,6 @@ class ReporterReply(Struct, frozen=True):
 
     report: NodeReport | None = None
     scrape_age_s: float | None = None
-    timestamps_ms: Sequence[int] = ()
-    """Unused. A node of release 0.4.0 sends it beside `next_records`."""
     next_records: Sequence[NextRecord] = ()
 
 

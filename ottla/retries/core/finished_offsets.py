@@ -11,6 +11,8 @@ import binascii
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from ottla.migrations.commits import with_repeated_offset
+
 RANGES_BYTES = 2900
 """With this many bytes of ranges, the text stays below the default of `offset.metadata.max.bytes`, 4,096."""
 
@@ -97,13 +99,14 @@ def encode(committed: int, spans: Iterable[OffsetRange]) -> str:
 
 def is_reset(committed: int, metadata: str) -> bool:
     """Return whether a position does not come from `encode`: the group is new, or a tool has reset its offset."""
-    return not metadata.startswith(_prefix(committed))
+    return not with_repeated_offset(committed, metadata).startswith(_prefix(committed))
 
 
 def decode(committed: int, metadata: str) -> Sequence[OffsetRange]:
     """Decode metadata from `encode`. Returns nothing for foreign or damaged metadata: the records then run again."""
     if is_reset(committed, metadata):
         return ()
+    metadata = with_repeated_offset(committed, metadata)
     try:
         numbers = _numbers(base64.b64decode(metadata.removeprefix(_prefix(committed)).partition(";")[0], validate=True))
     except (binascii.Error, ValueError):

@@ -81,9 +81,9 @@ def test_a_restore_point_without_a_sequence_has_only_its_url_its_settings_and_a_
 
 
 def test_a_handlers_commit_without_its_offset_is_no_reset():
-    converted = with_repeated_offset(2, "ottla1:AS0=;retries=5,due_ms=1,outage=0")
-    assert converted == "ottla1:2:AS0=;retries=5,due_ms=1,outage=0"
-    assert finished_offsets.decode(2, converted) == [(3, 48)]
+    old = "ottla1:AS0=;retries=5,due_ms=1,outage=0"
+    assert not finished_offsets.is_reset(2, old)
+    assert finished_offsets.decode(2, old) == [(3, 48)]
 
 
 @pytest.mark.parametrize("metadata", ["", "by billing", "ottla1:7:", "ottla1:7:AS0=;retries=5"])
