@@ -1,6 +1,9 @@
 """Recommends commands after nodes were added or upgraded. Pure."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from ottla.common.wording import counted
 
 REPLICATED_HOSTS_MIN = 3
 """With this many hosts, topics can have three replicas, and one host may fail."""
@@ -53,4 +56,16 @@ def level_advice(level: int, supported: Iterable[int]) -> list[str]:
             f"All nodes support metadata level {possible}. Once you no longer need to roll back to the previous "
             f"release, run {command}"
         )
+    ]
+
+
+def retention_advice(configs: Mapping[str, str], topics: Sequence[Any]) -> list[str]:
+    """Name the topics that delete records despite Ottla's defaults, and without a retention of their own."""
+    own_keys = {"retention.ms", "retention.bytes"}
+    names = [each.name for each in topics if each.has_retention and not (each.internal or own_keys & {*each.configs})]
+    if configs.get("cluster.defaults") != "ottla" or not names:
+        return []
+    return [
+        f"{counted(len(names), 'topic inherits', 'topics inherit')} a retention from a log.retention setting of the "
+        f"cluster or of a node, for example {names[0]}. Remove that setting to keep their records."
     ]

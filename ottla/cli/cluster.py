@@ -18,9 +18,9 @@ ADVICE_S = 3.0
 """How long to wait for the data that recommendations need."""
 
 DEFAULTS = {
-    "ottla": "Ottla's defaults: records and offsets stay until you set a retention.",
+    "ottla": "Ottla's defaults: records and offsets stay unless a topic, the cluster or a node has a retention.",
     "kafka": "Kafka's defaults: records and the offsets of idle groups are deleted after seven days, unless you set "
-    "another retention. `ottla cluster configs --set cluster.defaults=ottla` keeps them.",
+    "another retention. From metadata level 8, `ottla cluster configs --set cluster.defaults=ottla` ends that.",
     None: "The cluster's defaults are unknown: `ottla cluster configs` says why.",
 }
 
@@ -131,7 +131,7 @@ async def _cluster_configs(admin: "Admin") -> dict[str, str]:
 
 async def _advice(admin: "Admin", cluster: Any, configs: Mapping[str, str]) -> list[str]:
     """Return no recommendations if the cluster has other problems or does not respond in time."""
-    from ottla.cli.advice import growth_advice, host_advice, level_advice
+    from ottla.cli.advice import growth_advice, host_advice, level_advice, retention_advice
     from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
 
     if cluster.controller_id < 0 or cluster.stale or not configs:
@@ -148,6 +148,7 @@ async def _advice(admin: "Admin", cluster: Any, configs: Mapping[str, str]) -> l
         *growth_advice(alive, configs, [len(partition.replicas) for partition in partitions]),
         *host_advice(len(brokers), hosts.count(broker.node_id for broker in brokers), configs),
         *shared_host_warnings(brokers, partitions),
+        *retention_advice(configs, topics),
     ]
 
 

@@ -4,6 +4,7 @@ A time can decide which records are deleted, so one text is one moment in all co
 is taken as milliseconds only within a range that excludes seconds, microseconds and dates such as 20261123120000.
 """
 
+import re
 from datetime import UTC, datetime
 
 import typer
@@ -24,6 +25,11 @@ def time_ms(text: str, option: str) -> int:
             f"{text!r} is not a plausible number of milliseconds since 1970, which has 13 digits: write a date as "
             "2026-11-23T12:00:00, and multiply seconds by 1000",
             param_hint=option,
+        )
+    if re.match(r"\d{4}-?\d\d-?\d\d[+-]", text):
+        # Python accepts any character after the date, and would read the zone as the time of day.
+        raise typer.BadParameter(
+            f"{text!r} has a zone but no time of day: write it as 2026-11-23T00:00+01:00", param_hint=option
         )
     try:
         parsed_ms = round(datetime.fromisoformat(text).astimezone().timestamp() * 1000)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from ottla.client.errors import ClientError
 from ottla.common.concurrency import wait_for_futures
 
 
@@ -52,6 +53,11 @@ class Background:
         """Raise the error of a failed task, if any."""
         if self._error is not None:
             raise self._error
+
+    def check_started(self) -> None:
+        """Raise ClientError before `start`: without its tasks, a client would accept work and never do it."""
+        if self._task is None:
+            raise ClientError(f"this {self._name} was not started: use `async with`, or await its `start()` first")
 
     async def stop(self) -> None:
         """Cancel all tasks and wait for them."""

@@ -548,6 +548,7 @@ class Consumer:
         self._check()
         if self._leaving:
             raise ClosedError("this consumer was stopped")
+        self._background.check_started()
 
     def _polling(self, polling: bool, now_s: float) -> None:
         if self._group is not None:

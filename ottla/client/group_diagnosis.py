@@ -228,7 +228,7 @@ def _before_start(group: GroupDescription) -> Iterable[str]:
         lost = sum(partition.start - partition.committed for partition in expired)
         yield (
             f"{_named(expired)}: the committed offset {expired[0].committed} is before the start {expired[0].start}: "
-            f"retention has deleted {counted(lost, 'record')} before they were read. Consumers use their "
+            f"retention or a trim has deleted {counted(lost, 'record')} before they were read. Consumers use their "
             "auto.offset.reset."
         )
 

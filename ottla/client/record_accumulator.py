@@ -220,6 +220,8 @@ class RecordAccumulator:
 
     async def learn_of(self, topic: str) -> None:
         """Update the metadata of a topic. Raises BrokerError if it does not exist, NoBrokerError."""
+        # Every first record of a topic comes here.
+        self._background.check_started()
 
         async def refresh() -> None:
             await self._view.refresh([topic])

@@ -49,6 +49,14 @@ async def test_a_record_has_the_bytes_that_its_buffers_had_at_the_call(way: str)
         assert found == [(letter, 2 * letter, letter) for letter in (b"a", b"b", b"c")]
 
 
+async def test_a_client_that_was_not_started_refuses_work() -> None:
+    async with running() as cluster:
+        with pytest.raises(ottla.ClientError, match="producer was not started"):
+            await ottla.Producer(addresses(cluster)).send(TOPIC, b"lost")
+        with pytest.raises(ottla.ClientError, match="consumer was not started"):
+            await ottla.Consumer(addresses(cluster)).poll()
+
+
 async def cancel_like_the_end_of_the_loop(producer: ottla.Producer) -> None:
     background = producer._background
     assert background._group is not None

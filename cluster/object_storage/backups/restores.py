@@ -14,6 +14,7 @@ from ottla.cluster.object_storage.messages import NAMED_MAX, DescribeDownloads, 
 from ottla.cluster.object_storage.stores import StoreCheck, call_nodes
 from ottla.cluster.peers.rpc import ATTEMPT_S
 from ottla.common.wording import counted
+from ottla.kraft.metadata.cluster_defaults import KAFKA, chosen_defaults
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError
 from ottla.kraft.metadata.replies import Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
@@ -84,6 +85,11 @@ def _warnings(
             f"WARNING: this restore point is partial; missing or older in it: {partition_names(incomplete)}. "
             "It may hold parts of transactions, and groups may miss records."
             + ("" if topic else " Group offsets are lowered to the restored ends.")
+        )
+    if not topic and chosen_defaults(saved.image.cluster_config) == KAFKA:
+        yield (
+            "The source had Kafka's defaults, and this cluster takes them over: records and idle groups without their "
+            "own retention expire after seven days. `ottla cluster describe` then says how to keep them."
         )
     if _loses_protection(node, saved):
         yield (

@@ -50,3 +50,6 @@ def test_the_commands_say_what_is_kept_and_change_it(ottla, cluster):
     assert not ottla("topics create weekly").err
     assert ottla(ottla("cluster describe").out.split("`")[1].removeprefix("ottla ")).code == 0
     assert ottla("topics create forever --json").facts["keeps_everything"]
+    assert "inherit" not in ottla("cluster describe").err
+    assert ottla("cluster configs --set log.retention.ms=86400000").code == 0
+    assert "2 topics inherit a retention" in ottla("cluster describe").err

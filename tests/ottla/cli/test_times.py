@@ -61,7 +61,7 @@ def test_digits_must_be_plausible_milliseconds(text: str) -> None:
         time_ms(text, "-t")
 
 
-@pytest.mark.parametrize("text", ["soon", "-1", "1969-12-31T23:59:59.999Z", "0001-01-01", "²"])
+@pytest.mark.parametrize("text", ["soon", "-1", "1969-12-31T23:59:59.999Z", "0001-01-01", "²", "2027-01-05+01:00"])
 def test_other_texts_are_refused(text: str) -> None:
     with pytest.raises(typer.BadParameter):
         time_ms(text, "-t")

@@ -134,7 +134,7 @@ TABLE = {
         _group(_partition(5, 40, start=30)),
         [
             (
-                "orders-0: the committed offset 5 is before the start 30: retention has deleted 25 "
+                "orders-0: the committed offset 5 is before the start 30: retention or a trim has deleted 25 "
                 "records before they were read. Consumers use their auto.offset.reset."
             )
         ],

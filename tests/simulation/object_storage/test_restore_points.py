@@ -11,6 +11,7 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata import acls
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError
+from ottla.kraft.metadata.records import CLUSTER
 from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S, TIERED, URL, backed_up_cluster, restored
@@ -176,6 +177,18 @@ async def test_the_operator_chooses_between_the_topics_that_had_a_name() -> None
             numbered(range(20)),
             numbered(range(4)),
         )
+
+
+@pytest.mark.parametrize("defaults", ["ottla", "kafka"])
+async def test_a_restore_says_if_it_brings_kafkas_defaults(defaults: str) -> None:
+    async with backed_up_cluster() as source:
+        await source.create({})
+        change = q.ConfigChange(resource=CLUSTER, set={"cluster.defaults": defaults})
+        await source.change(q.AlterConfigs(changes=(change,)))
+        await source.back_up()
+        async with backed_up_cluster(seed=2, stores=source.stores) as cluster:
+            notes = (await cluster.restore(validate_only=True)).notes
+            assert ("Kafka's defaults" in "".join(notes)) == (defaults == "kafka")
 
 
 async def test_a_restore_warns_if_records_lose_their_protection() -> None:
