@@ -1,5 +1,6 @@
 // Prints and acknowledges records as a member of the group billing. Arguments: ADDRESSES TOPIC.
 #include <future>
+#include <stdexcept>
 
 #include "nodes.h"
 
@@ -13,6 +14,13 @@ auto WithWatchdog(grpc::ClientContext& context, Wait wait) {
   return result.get();
 }
 
+// Replace this with your own work.
+void Process(const ReceivedRecord& received) {
+  const auto& record = received.record();
+  std::cout << received.partition() << " " << record.offset() << " " << record.value_text() << std::endl;
+  if (record.value_text() == "rotten") throw std::invalid_argument("the fruit is rotten");
+}
+
 // Processes the records of one stream, and returns why the stream has ended.
 grpc::Status Consume(Nodes::Client& client, const std::string& topic) {
   ConsumeRequest first;
@@ -20,20 +28,25 @@ grpc::Status Consume(Nodes::Client& client, const std::string& topic) {
   subscription->set_group("billing");
   subscription->add_topics(topic);
   subscription->set_text(true);
-  subscription->set_max_deliveries(5);
+  subscription->set_max_deliveries(20);
   subscription->set_keepalive_ms(1000);
   grpc::ClientContext context;
   Nodes::AddLogin(context);
   auto stream = WithWatchdog(context, [&] { return client.Consume(&context); });
   stream->Write(first);  // If Write fails, the stream has ended, and Finish returns the reason.
   for (ConsumeResponse response; WithWatchdog(context, [&] { return stream->Read(&response); });) {
-    ConsumeRequest ack;
     for (const auto& received : response.records()) {
-      const auto& record = received.record();
-      std::cout << received.partition() << " " << record.offset() << " " << record.value_text() << std::endl;
-      ack.add_ack(received.ack_id());
+      ConsumeRequest request;
+      try {
+        Process(received);
+        request.add_ack(received.ack_id());
+      } catch (const std::exception& error) {
+        auto* nack = request.add_nack();
+        nack->set_ack_id(received.ack_id());
+        nack->mutable_reason()->set_message(error.what());  // without a name, the node calls it Nacked
+      }
+      stream->Write(request);
     }
-    if (ack.ack_size() > 0) stream->Write(ack);
   }
   return stream->Finish();
 }

@@ -26,13 +26,30 @@ async Task Publish()
 async Task Consume()
 {
     const string group = "billing";
-    // One record at a time, so that other workers get the rest. After five deliveries, a record is a dead letter.
-    var pull = new { group, topics = new[] { topic }, text = true, maxRecords = 1, maxDeliveries = 5, maxWaitMs = 1000 };
+    // After 20 deliveries, which take over ten minutes, a record is a dead letter.
+    var pull = new { group, topics = new[] { topic }, text = true, maxDeliveries = 20, maxWaitMs = 1000 };
     while (true)
     {
         if ((await nodes.Call("Pull", pull))["records"]!.AsArray() is not [{ } received]) continue;
         var ackId = (string)received["ackId"]!;
-        Console.WriteLine($"{received["partition"]} {received["record"]!["offset"]} {received["record"]!["valueText"]}");
+        try
+        {
+            Process(received);
+        }
+        catch (Exception error)
+        {
+            var reason = new { name = error.GetType().Name, message = error.Message };
+            await nodes.Call("Acknowledge", new { group, nack = new[] { new { ackId, reason } } });
+            continue;
+        }
         await nodes.Call("Acknowledge", new { group, ack = new[] { ackId } });
     }
+}
+
+// Replace this with your own work.
+void Process(System.Text.Json.Nodes.JsonNode received)
+{
+    var text = (string?)received["record"]!["valueText"];
+    Console.WriteLine($"{received["partition"]} {received["record"]!["offset"]} {text}");
+    if (text == "rotten") throw new ArgumentException("the fruit is rotten");
 }

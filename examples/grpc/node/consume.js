@@ -3,8 +3,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Nodes } from "./nodes.js";
 
 const WORK_MS = Number(process.env.WORK_MS ?? 0);
-// How many records `work` finishes in a second. A stopping node waits only five seconds for those in flight.
-const RECORDS_PER_SECOND = Math.max(1, Math.floor(1000 / Math.max(WORK_MS, 50)));
 
 let stopping = false;
 
@@ -18,16 +16,7 @@ async function work({ partition, record }) {
 // Processes the records of one stream until it ends.
 async function consume(client, topic) {
   const stream = client.Consume();
-  stream.write({
-    subscribe: {
-      group: "billing",
-      topics: [topic],
-      text: true,
-      maxOutstandingRecords: RECORDS_PER_SECOND,
-      maxDeliveries: 5,
-      keepaliveMs: 1000,
-    },
-  });
+  stream.write({ subscribe: { group: "billing", topics: [topic], text: true, maxDeliveries: 20, keepaliveMs: 1000 } });
   // The node responds every second, so three seconds of silence mean that it hangs.
   const startWatchdog = () => setTimeout(() => stream.cancel(), 3000);
   let watchdog = startWatchdog();
@@ -42,7 +31,8 @@ async function consume(client, topic) {
           stream.write({ ack: [received.ackId] });
         } catch (error) {
           console.error(`delivery ${received.delivery} failed: ${error}`);
-          stream.write({ nack: [{ ackId: received.ackId, delayMs: 1000 }] });
+          const reason = { name: error.name, message: error.message };
+          stream.write({ nack: [{ ackId: received.ackId, reason }] });
         }
       }
       watchdog = startWatchdog();

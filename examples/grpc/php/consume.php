@@ -2,17 +2,29 @@
 // Prints and acknowledges records for the group billing. Arguments: ADDRESSES TOPIC.
 require __DIR__ . "/nodes.php";
 
+// Replace this with your own work.
+function process(array $received): void
+{
+    ["partition" => $partition, "record" => $record] = $received;
+    $text = $record["valueText"] ?? "";
+    echo "$partition $record[offset] $text\n";
+    if ($text === "rotten") {
+        throw new DomainException("the fruit is rotten");
+    }
+}
+
 $nodes = new Nodes($argv[1]);
-// One record at a time, so that other workers get the rest. After five deliveries, a record is a dead letter.
-$pull = [
-    "group" => "billing", "topics" => [$argv[2]], "text" => true,
-    "maxRecords" => 1, "maxDeliveries" => 5, "maxWaitMs" => 1000,
-];
+// After 20 deliveries, which take over ten minutes, a record is a dead letter.
+$pull = ["group" => "billing", "topics" => [$argv[2]], "text" => true, "maxDeliveries" => 20, "maxWaitMs" => 1000];
 while (true) {
     foreach ($nodes->call("Pull", $pull)["records"] as $received) {
-        ["partition" => $partition, "record" => $record, "ackId" => $ackId] = $received;
-        $text = $record["valueText"] ?? "";
-        echo "$partition $record[offset] $text\n";
-        $nodes->call("Acknowledge", ["group" => "billing", "ack" => [$ackId]]);
+        try {
+            process($received);
+            $outcome = ["ack" => [$received["ackId"]]];
+        } catch (Throwable $error) {
+            $reason = ["name" => $error::class, "message" => $error->getMessage()];
+            $outcome = ["nack" => [["ackId" => $received["ackId"], "reason" => $reason]]];
+        }
+        $nodes->call("Acknowledge", ["group" => "billing"] + $outcome);
     }
 }

@@ -9,9 +9,15 @@ def start_watchdog(stream)
   end
 end
 
+# Replace this with your own work.
+def process(received)
+  puts "#{received.partition} #{received.record.offset} #{received.record.value_text}"
+  raise ArgumentError, "the fruit is rotten" if received.record.value_text == "rotten"
+end
+
 # Processes the records of one stream until it ends.
 def consume(client, topic)
-  subscription = { group: "billing", topics: [topic], text: true, max_deliveries: 5, keepalive_ms: 1000 }
+  subscription = { group: "billing", topics: [topic], text: true, max_deliveries: 20, keepalive_ms: 1000 }
   requests = Queue.new
   requests << Ottla::V1::ConsumeRequest.new(subscribe: subscription)
   stream = client.consume(Enumerator.produce { requests.pop || raise(StopIteration) }, return_op: true)
@@ -19,9 +25,12 @@ def consume(client, topic)
   stream.execute.each do |response|
     watchdog.kill # processing may take any time
     response.records.each do |received|
-      puts "#{received.partition} #{received.record.offset} #{received.record.value_text}"
+      process(received)
+      requests << Ottla::V1::ConsumeRequest.new(ack: [received.ack_id])
+    rescue StandardError => error
+      reason = { name: error.class.name, message: error.message }
+      requests << Ottla::V1::ConsumeRequest.new(nack: [{ ack_id: received.ack_id, reason: reason }])
     end
-    requests << Ottla::V1::ConsumeRequest.new(ack: response.records.map(&:ack_id)) unless response.records.empty?
     watchdog = start_watchdog(stream)
   end
 ensure

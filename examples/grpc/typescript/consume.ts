@@ -2,10 +2,16 @@
 import { PassThrough } from "node:stream";
 import { type MessagingClient, Nodes } from "./nodes.js";
 
+// Replace this with your own work.
+async function work(partition: number, offset?: bigint, text = ""): Promise<void> {
+  console.log(`${partition} ${offset} ${text}`);
+  if (text === "rotten") throw new Error("the fruit is rotten");
+}
+
 // Processes the records of one stream until it ends.
 async function consume(client: MessagingClient, topic: string): Promise<void> {
   const requests = new PassThrough({ objectMode: true });
-  requests.write({ subscribe: { group: "billing", topics: [topic], text: true, maxDeliveries: 5, keepaliveMs: 1000 } });
+  requests.write({ subscribe: { group: "billing", topics: [topic], text: true, maxDeliveries: 20, keepaliveMs: 1000 } });
   // The node responds every second, so three seconds of silence mean that it hangs.
   const stream = new AbortController();
   const startWatchdog = () => setTimeout(() => stream.abort(), 3000);
@@ -13,10 +19,15 @@ async function consume(client: MessagingClient, topic: string): Promise<void> {
   try {
     for await (const { records } of client.consume(requests, { signal: stream.signal })) {
       clearTimeout(watchdog); // processing may take any time
-      for (const { partition, record } of records) {
-        console.log(`${partition} ${record?.offset} ${record?.valueText ?? ""}`);
+      for (const { partition, record, ackId } of records) {
+        try {
+          await work(partition, record?.offset, record?.valueText);
+          requests.write({ ack: [ackId] });
+        } catch (error) {
+          const { name, message } = error instanceof Error ? error : new Error(String(error));
+          requests.write({ nack: [{ ackId, reason: { name, message } }] });
+        }
       }
-      if (records.length > 0) requests.write({ ack: records.map(({ ackId }) => ackId) });
       watchdog = startWatchdog();
     }
   } finally {

@@ -29,6 +29,7 @@ from tests.compat.messaging.programs import (
     working,
 )
 from tests.compat.messaging.stopping_server import stopping_server
+from tests.compat.messaging.test_clean_stops import wait_until
 from tests.support.company_proxy import HOST, company_proxy
 from tests.support.example_waits import until
 from tests.support.overloaded_server import DELAY_S, overloaded_server
@@ -244,6 +245,17 @@ def test_a_missing_topic_is_explained_and_a_shutdown_is_survived(programs: Progr
                 pass
             assert was_called()
         assert len(stored(cluster)) == 100
+
+
+def test_a_failed_record_waits_for_a_retry_with_its_error(programs: Programs, tmp_path: Path) -> None:
+    data, output = tmp_path / "ottla-data", tmp_path / "lines"
+    with Embedded(data, nodes=1, processes=True) as embedded:
+        embedded.topic(TOPIC)
+        node = LocalCluster(data)
+        ottla(node, "produce", TOPIC, "rotten")
+        with working(programs, [addresses(programs, node, [1]), TOPIC], output, count=1):
+            wait_until(lambda: len(received(output)) >= 3, output)  # the list has it after its third failure
+            wait_until(lambda: "the fruit is rotten" in ottla(node, "retries", "list", GROUP), output)
 
 
 def test_the_proxy_of_the_environment_is_ignored(

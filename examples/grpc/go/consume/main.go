@@ -3,7 +3,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -17,6 +16,11 @@ import (
 	"example.com/fruit/worker"
 )
 
+// RottenError has its own type, because the worker reports the type as the name of the failure.
+type RottenError struct{}
+
+func (RottenError) Error() string { return "the fruit is rotten" }
+
 func main() {
 	workMs, _ := strconv.Atoi(os.Getenv("WORK_MS")) // 0 if it is not set
 	workTime := time.Duration(workMs) * time.Millisecond
@@ -24,7 +28,7 @@ func main() {
 		fmt.Println(received.Partition, received.Record.Offset, received.Record.GetValueText())
 		time.Sleep(workTime) // your work goes here
 		if received.Record.GetValueText() == "rotten" {
-			return errors.New("the fruit is rotten")
+			return RottenError{}
 		}
 		return nil
 	}
@@ -32,7 +36,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	ctx, cluster := nodes.Connect(ctx, os.Args[1])
-	billing := worker.Worker{Group: "billing", Topic: os.Args[2], TimePerRecord: workTime, Process: process}
+	billing := worker.Worker{Group: "billing", Topic: os.Args[2], Process: process}
 	if err := billing.Run(ctx, cluster); err != nil {
 		log.Fatal(err)
 	}

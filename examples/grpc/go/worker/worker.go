@@ -5,8 +5,10 @@ package worker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log"
+	"strings"
 	"time"
 
 	"example.com/fruit/nodes"
@@ -15,8 +17,7 @@ import (
 
 const (
 	maxSilence    = 3 * time.Second // the node responds every second, so this much silence means that it hangs
-	retryDelayMs  = 1000            // without a delay, a short outage would use up all deliveries of a record
-	maxDeliveries = 5               // then the record goes to the topic GROUP.dead-letters
+	maxDeliveries = 20              // over ten minutes of retries; then the record goes to the topic GROUP.dead-letters
 )
 
 var errLeaving = errors.New("the node is shutting down")
@@ -24,9 +25,6 @@ var errLeaving = errors.New("the node is shutting down")
 // Worker describes which records to process, and how.
 type Worker struct {
 	Group, Topic string
-	// TimePerRecord is how long Process takes. The worker asks for no more records than it can finish in a second,
-	// because a stopping node waits only a few seconds for their acknowledgements.
-	TimePerRecord time.Duration
 	// Process may get a record again after a crash. If it returns an error, it gets the record again after a delay.
 	Process func(*pb.ReceivedRecord) error
 }
@@ -57,7 +55,6 @@ func (w Worker) consume(ctx context.Context, client pb.MessagingServiceClient) e
 	// If Send fails, the stream has ended, and Recv returns the reason.
 	_ = stream.Send(&pb.ConsumeRequest{Subscribe: &pb.Subscription{
 		Group: w.Group, Topics: []string{w.Topic}, Text: true, MaxDeliveries: maxDeliveries, KeepaliveMs: 1000,
-		MaxOutstandingRecords: max(1, int32(time.Second/max(w.TimePerRecord, time.Millisecond))),
 	}})
 	for {
 		response, err := stream.Recv()
@@ -70,27 +67,26 @@ func (w Worker) consume(ctx context.Context, client pb.MessagingServiceClient) e
 			return err
 		}
 		watchdog.Stop() // processing may take any time
-		request := w.processAll(response.Records)
-		watchdog.Reset(maxSilence)
 		// After a drain, the node sends no new records, and ends the stream when it has committed the others.
 		// Keepalives bring an idle worker here every second.
-		request.Drain = response.Leaving || ctx.Err() != nil
-		if len(response.Records) > 0 || request.Drain {
-			_ = stream.Send(request)
+		if response.Leaving || ctx.Err() != nil {
+			_ = stream.Send(&pb.ConsumeRequest{Drain: true})
 		}
+		for _, received := range response.Records {
+			_ = stream.Send(w.settle(received))
+		}
+		watchdog.Reset(maxSilence)
 	}
 }
 
-// processAll returns a request with an ack or a nack for each record.
-func (w Worker) processAll(records []*pb.ReceivedRecord) *pb.ConsumeRequest {
-	request := &pb.ConsumeRequest{}
-	for _, received := range records {
-		if err := w.Process(received); err != nil {
-			log.Printf("partition %d, offset %d: %v", received.Partition, received.Record.Offset, err)
-			request.Nack = append(request.Nack, &pb.Nack{AckId: received.AckId, DelayMs: retryDelayMs})
-		} else {
-			request.Ack = append(request.Ack, received.AckId)
-		}
+// settle processes a record, and returns its ack or nack.
+func (w Worker) settle(received *pb.ReceivedRecord) *pb.ConsumeRequest {
+	err := w.Process(received)
+	if err == nil {
+		return &pb.ConsumeRequest{Ack: []string{received.AckId}}
 	}
-	return request
+	log.Printf("partition %d, offset %d: %v", received.Partition, received.Record.Offset, err)
+	// Protobuf cannot send a string that is not UTF-8.
+	reason := &pb.FailureReason{Name: fmt.Sprintf("%T", err), Message: strings.ToValidUTF8(err.Error(), "?")}
+	return &pb.ConsumeRequest{Nack: []*pb.Nack{{AckId: received.AckId, Reason: reason}}}
 }

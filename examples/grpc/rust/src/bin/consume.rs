@@ -1,5 +1,7 @@
 //! Prints and acknowledges records as a member of the group billing. Arguments: ADDRESSES TOPIC.
-use fruit::pb::{ConsumeRequest, Subscription};
+use std::io;
+
+use fruit::pb::{ConsumeRequest, FailureReason, Nack, ReceivedRecord, Subscription};
 use fruit::{Client, Error, Nodes, within};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -8,13 +10,23 @@ use tonic::Status;
 /// The node responds every second, so three seconds of silence mean that it hangs.
 const MAX_SILENCE_S: u64 = 3;
 
+/// Replace this with your own work.
+fn process(received: ReceivedRecord) -> io::Result<()> {
+    let record = received.record.unwrap_or_default();
+    println!("{} {} {}", received.partition, record.offset, record.value_text());
+    if record.value_text() == "rotten" {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the fruit is rotten"));
+    }
+    Ok(())
+}
+
 /// Processes the records of one stream until it ends.
 async fn consume(client: &mut Client, topic: &str) -> Result<(), Status> {
     let subscription = Subscription {
         group: "billing".into(),
         topics: vec![topic.into()],
         text: true,
-        max_deliveries: 5,
+        max_deliveries: 20,
         keepalive_ms: 1000,
         ..Default::default()
     };
@@ -23,14 +35,17 @@ async fn consume(client: &mut Client, topic: &str) -> Result<(), Status> {
     let _ = requests.send(ConsumeRequest { subscribe: Some(subscription), ..Default::default() });
     let mut stream = within(MAX_SILENCE_S, client.consume(UnboundedReceiverStream::new(outgoing))).await?.into_inner();
     while let Some(response) = within(MAX_SILENCE_S, stream.message()).await? {
-        let mut ack = Vec::new();
         for received in response.records {
-            let record = received.record.unwrap_or_default();
-            println!("{} {} {}", received.partition, record.offset, record.value_text());
-            ack.push(received.ack_id);
-        }
-        if !ack.is_empty() {
-            let _ = requests.send(ConsumeRequest { ack, ..Default::default() });
+            let ack_id = received.ack_id.clone();
+            let mut request = ConsumeRequest::default();
+            match process(received) {
+                Ok(()) => request.ack.push(ack_id),
+                Err(error) => {
+                    let reason = FailureReason { name: format!("{:?}", error.kind()), message: error.to_string() };
+                    request.nack.push(Nack { ack_id, reason: Some(reason), ..Default::default() });
+                }
+            }
+            let _ = requests.send(request);
         }
     }
     Ok(())

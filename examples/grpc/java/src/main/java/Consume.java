@@ -2,6 +2,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import dev.ottla.v1.ConsumeRequest;
 import dev.ottla.v1.ConsumeResponse;
+import dev.ottla.v1.FailureReason;
 import dev.ottla.v1.MessagingServiceGrpc.MessagingServiceBlockingV2Stub;
 import dev.ottla.v1.Nack;
 import dev.ottla.v1.ReceivedRecord;
@@ -9,6 +10,7 @@ import dev.ottla.v1.Subscription;
 import io.grpc.Status;
 import io.grpc.StatusException;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.TimeoutException;
 import sun.misc.Signal;
 
@@ -16,12 +18,8 @@ import sun.misc.Signal;
 class Consume {
   /** The node responds every second, so three seconds of silence mean that it hangs. */
   static final int MAX_SILENCE_S = 3;
-  /** Without a delay, a short outage would use up all deliveries of a record. */
-  static final int RETRY_DELAY_MS = 1000;
   /** How long process takes. */
   static final int WORK_MS = Integer.parseInt(System.getenv().getOrDefault("WORK_MS", "0"));
-  /** One second of work, because a stopping node waits only a few seconds for acknowledgements. */
-  static final int MAX_OUTSTANDING_RECORDS = Math.max(1, 1000 / Math.max(1, WORK_MS));
 
   static volatile boolean stopping;
 
@@ -33,40 +31,37 @@ class Consume {
     if (record.getValueText().equals("rotten")) throw new IllegalArgumentException("the fruit is rotten");
   }
 
-  /** Returns a request with an ack or a nack for each record. */
-  static ConsumeRequest.Builder processAll(List<ReceivedRecord> records) throws InterruptedException {
-    var request = ConsumeRequest.newBuilder();
-    for (var received : records) {
-      try {
-        process(received);
-        request.addAck(received.getAckId());
-      } catch (InterruptedException error) {
-        throw error;
-      } catch (Exception error) {
-        long offset = received.getRecord().getOffset();
-        System.err.println("partition " + received.getPartition() + ", offset " + offset + ": " + error);
-        request.addNack(Nack.newBuilder().setAckId(received.getAckId()).setDelayMs(RETRY_DELAY_MS));
-      }
+  /** Processes a record, and returns its ack or nack. */
+  static ConsumeRequest settle(ReceivedRecord received) throws InterruptedException {
+    try {
+      process(received);
+      return ConsumeRequest.newBuilder().addAck(received.getAckId()).build();
+    } catch (InterruptedException error) {
+      throw error;
+    } catch (Exception error) {
+      long offset = received.getRecord().getOffset();
+      System.err.println("partition " + received.getPartition() + ", offset " + offset + ": " + error);
+      var reason = FailureReason.newBuilder()
+          .setName(error.getClass().getSimpleName()).setMessage(Objects.toString(error.getMessage(), ""));
+      var nack = Nack.newBuilder().setAckId(received.getAckId()).setReason(reason);
+      return ConsumeRequest.newBuilder().addNack(nack).build();
     }
-    return request;
   }
 
   /** Processes the records of one stream, and returns why the stream has ended. */
   static Status consume(MessagingServiceBlockingV2Stub client, String topic) throws InterruptedException {
     var subscription = Subscription.newBuilder()
-        .setGroup("billing").addTopics(topic).setText(true).setMaxDeliveries(5).setKeepaliveMs(1000)
-        .setMaxOutstandingRecords(MAX_OUTSTANDING_RECORDS);
+        .setGroup("billing").addTopics(topic).setText(true).setMaxDeliveries(20).setKeepaliveMs(1000);
     var stream = client.consume();
     try {
       stream.write(ConsumeRequest.newBuilder().setSubscribe(subscription).build(), MAX_SILENCE_S, SECONDS);
       for (ConsumeResponse response; (response = stream.read(MAX_SILENCE_S, SECONDS)) != null; ) {
-        var request = processAll(response.getRecordsList());
         // After a drain, the node sends no new records, and ends the stream when it has committed the others.
         // Keepalives bring an idle worker here every second.
-        request.setDrain(response.getLeaving() || stopping);
-        if (response.getRecordsCount() > 0 || request.getDrain()) {
-          stream.write(request.build(), MAX_SILENCE_S, SECONDS);
+        if (response.getLeaving() || stopping) {
+          stream.write(ConsumeRequest.newBuilder().setDrain(true).build(), MAX_SILENCE_S, SECONDS);
         }
+        for (var received : response.getRecordsList()) stream.write(settle(received), MAX_SILENCE_S, SECONDS);
       }
       return Status.OK.withDescription("the node is shutting down");
     } catch (StatusException error) {
