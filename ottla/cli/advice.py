@@ -67,7 +67,7 @@ def retention_advice(configs: Mapping[str, str], topics: Sequence[Any]) -> list[
         return []
     return [
         (
-            f"{counted(len(names), 'topic inherits', 'topics inherit')} a retention from a log.retention setting of the "
-            f"cluster or of a node, for example {names[0]}. Remove that setting to keep their records."
+            f"{counted(len(names), 'topic inherits', 'topics inherit')} a retention from a log.retention setting of "
+            f"the cluster or of a node, for example {names[0]}. Remove that setting to keep their records."
         )
     ]

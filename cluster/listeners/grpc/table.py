@@ -130,11 +130,11 @@ _ROWS = (
     Method("StreamPublish", PER_MESSAGE, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=LARGE),
     # The handler of Read applies the consumer quota, because that also counts the records which it filters out.
     Method("Read", PER_MESSAGE, Queue.NONE, limits=Limits.BY_HANDLER),
-    Method("Consume", PER_MESSAGE, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=MEDIUM),
+    Method("Consume", PER_MESSAGE, Queue.NONE, CONSUMER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=LARGE),
     Method(
         "Pull", guards.pull_group, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL, http=True, max_bytes=MEDIUM
     ),
-    Method("Acknowledge", guards.pull_group, limits=Limits.TOP_LEVEL, http=True, max_bytes=MEDIUM),
+    Method("Acknowledge", guards.pull_group, limits=Limits.TOP_LEVEL, http=True, max_bytes=LARGE),
     # LogService
     Method("Produce", PER_PARTITION, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, max_bytes=LARGE),
     Method("StreamProduce", PER_PARTITION, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=LARGE),
@@ -153,7 +153,7 @@ _ROWS = (
     Method("DeleteOffsets", guards.delete_offsets, max_bytes=MEDIUM),
     Method("ListGroups", guards.list_groups, max_bytes=MEDIUM),
     Method("DescribeGroups", guards.describe_groups, max_bytes=LARGE),
-    Method("DescribeQueue", guards.one_group, max_bytes=MEDIUM),
+    Method("DescribeQueue", guards.one_group),
     Method("DeleteGroups", guards.delete_groups, max_bytes=LARGE),
     # AdminService
     Method("DescribeCluster", UNCHECKED),

@@ -62,6 +62,7 @@ def test_the_log_names_the_limit_when_no_record_can_be_handled(
 ) -> None:
     app, held = App("billing"), list[Acknowledgment]()
     monkeypatch.setattr(engine, "WAITING_MAX", 30)
+    caplog.set_level("WARNING")
 
     def settle() -> None:
         for each in held:
