@@ -45,7 +45,8 @@ async def _difference(admin: Admin, partitions: list[TopicPartition], group: str
     after, (starts, ends) = ledger.state(now_s()), await bounds(admin, partitions)
     figures = queue.figures
     # The age may stay unknown, because no figure is worth a download of a tiered record.
-    if not all(map(figures.HasField, ("ready", "in_progress", "retries"))) or not queue.HasField("dead_letters"):
+    is_known = figures.HasField("ready") and figures.HasField("in_progress") and figures.HasField("retries")
+    if not (is_known and queue.HasField("dead_letters")):
         return "a count is unknown"
     if any(starts.values()):
         # Retention has deleted records, and no client knows which of them were finished.
