@@ -158,6 +158,8 @@ def _retrying(group: GroupDescription) -> Iterable[str]:
     waiting = group.waiting_for_retry
     when = f", the next in {_span(due_ms - group.now_ms)}" if due_ms > group.now_ms else ""
     why = f": `ottla retries list {group.group_id}` says why" if in_retry_log else ""
+    if waiting and not in_retry_log:
+        why = f": `ottla retries list {group.group_id}` shows a record after its third failure, by default"
     if waiting:
         yield f"{counted(waiting, 'record is', 'records are')} waiting for a retry{when}{why}."
     if is_outage:

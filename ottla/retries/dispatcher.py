@@ -180,7 +180,8 @@ class Dispatcher:
                 self.source.topic,
                 orphan.offset,
             )
-            await (await self._dead_letters.send_to_dead_letters(self.source, record, ORPHANED, ""))
+            record, reason = record._replace(offset=orphan.offset), ORPHANED._replace(attempts=orphan.tries.calls)
+            await (await self._dead_letters.send_to_dead_letters(self.source, record, reason, ""))
             mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, orphan.offset, how=Resolution.ORPHANED)
             await (await self._retry_log.send(mark))
 

@@ -15,6 +15,7 @@ from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord
+from ottla.retries.core.dead_letter_records import read
 from ottla.retries.core.policy import Exponential, Retry
 from ottla.test_cluster.cluster import Cluster
 from tests.support.timeouts import LIMIT_S
@@ -159,7 +160,9 @@ def test_a_topic_that_is_recreated_has_nothing_of_the_old_one(ottla_cluster: Clu
 
     asyncio.run(work())
     assert done == [("second", 0), ("second", 1)]
-    assert len(ottla_cluster.read(f"{group}.dead-letters", 3)) == 3, "nothing is lost"
+    stored = ottla_cluster.read(f"{group}.dead-letters", 3)
+    letters = [read(each.offset, each.timestamp_ms, each.key, each.value, each.headers) for each in stored]
+    assert [(letter.source.offset, letter.reason.attempts) for letter in letters] == [(0, 1), (1, 0), (2, 0)]
 
 
 def test_a_group_of_another_program_is_left_alone(ottla_cluster: Cluster) -> None:
