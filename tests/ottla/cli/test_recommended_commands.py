@@ -138,6 +138,7 @@ COMMANDS = {
     "ottla topics reassignments": Recommended("ottla topics reassignments"),
     # Groups, their retries and their dead letters.
     "ottla groups describe {}": Recommended("ottla groups describe billing"),
+    "ottla groups describe --all-groups": Recommended("ottla groups describe --all-groups"),
     "ottla groups delete --idle-for 30d": Recommended("ottla groups delete --idle-for 30d"),
     "ottla groups list": Recommended("ottla groups list"),
     "ottla groups delete-offsets {} {}": Recommended(
