@@ -164,7 +164,7 @@ async def assert_dead_letters(node: Node, group: str, topic: Topic, records: Ite
 
 def check_consumer(node: Node, topic: Topic) -> None:
     records, last_offsets = list[Record](), list[int]()
-    with ottla.sync.Consumer(node.bootstrap) as consumer:
+    with ottla.sync.Consumer(node.bootstrap, resolve_claim_checks=False) as consumer:
         consumer.assign([(topic.name, 0)])
         while len(records) < len(topic.records):
             try:

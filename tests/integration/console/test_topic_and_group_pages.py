@@ -109,9 +109,9 @@ def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalClust
     open_dialog(page, "Change retention.ms").get_by_label("Value").fill("23 h 60min")
     submit(dialog, "Save")
     expect(retention).to_contain_text("86400000")
-    expect(open_dialog(page, "Reset retention.ms")).to_contain_text("604800000")
+    expect(open_dialog(page, "Reset retention.ms")).to_contain_text("-1 (no limit)")
     submit(dialog, "Reset")
-    expect(retention).to_contain_text(re.compile(r"604800000.*Default"))
+    expect(retention).to_contain_text(re.compile(r"-1.*Default"))
 
     send_orders(cluster, "events", [("a", {})] * 5)
     page.get_by_role("navigation", name="Topic").get_by_role("link", name="Overview").click()
