@@ -57,7 +57,7 @@ ORPHANED = FailureReason(message="its topic was deleted while it waited for a re
 REASON_MAX = 500
 """The length of the text in the retry log that says why a record failed."""
 KEY_SHOWN = 40
-WAITING_BYTES = 1200
+WAITING_BYTES = 1300
 """The memory for one record in the retry log, without its key and the reason of its failure."""
 
 

@@ -32,6 +32,7 @@ from ottla.cluster.groups.consumer import reconciliation
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.messaging.conditional.key_scan import KeyScan
+from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.housekeeping import Housekeeping
@@ -263,7 +264,7 @@ def a_worker_restores_the_retry_log_backwards(patch: pytest.MonkeyPatch) -> None
 
 @found_by(replace(APP, app=AppWorkload()), "invariant")
 def a_worker_commits_records_that_it_retries_in_memory(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(SourceProgress, "position", lambda progress, _: (progress._next, ""))
+    patch.setattr(SourceProgress, "position", lambda progress: (progress._next, ""))
 
 
 @found_by(QUIET, "invariant")
@@ -429,6 +430,11 @@ QUEUE = ChaosScenario(
 @found_by(QUEUE, "invariant")
 def leased_jobs_count_as_ready(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(OutstandingRecords, "with_clients", lambda *_: ())
+
+
+@found_by(replace(QUEUE, seconds=6), "repeated-job")
+def leases_end_early(patch: pytest.MonkeyPatch) -> None:
+    wrap(patch, Leases, "grant", lambda original, leases, lease, _: original(leases, lease, 0.2))
 
 
 @pytest.mark.parametrize("bug", BUGS)
