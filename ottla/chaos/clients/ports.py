@@ -50,6 +50,8 @@ class ClientSetup(NamedTuple):
     """Whether the simulator's producers compress their batches."""
     consumer_config: Mapping[str, str] = {}
     """Settings of librdkafka's consumer."""
+    skips_deleted: bool = False
+    """Whether a client of Read goes on after it has lagged for longer than the topic's `delete.retention.ms`."""
     ledger: JobLedger | None = None
     """The members of a group share it, if all of them use Consume or Pull."""
 

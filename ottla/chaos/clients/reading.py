@@ -80,7 +80,7 @@ class ReadWorkloadConsumer(ReadClient):
         now = self._recorder.now
         start, seconds = now(), self._rng.choice(CALL_SECONDS)
         records, caught_up_after, reason = list[Polled](), -1, ""
-        request = pb.ReadRequest(cursor=self._cursor)
+        request = pb.ReadRequest(cursor=self._cursor, skip_deleted=self._setup.skips_deleted)
         if self._cursor and not seconds:
             # The next call must continue in the other partitions, too. A longer call would look like their downtime.
             request.partitions.append(self._rng.randrange(self._setup.partitions))

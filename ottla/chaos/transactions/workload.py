@@ -122,7 +122,8 @@ class TransactionClients:
             reader = CommittedReader(f"{name}-{number}-{available_kind(kind, self._target)}", self._recorder)
             self._readers.append(reader)
             for topic in self.topics.partition_counts:
-                setup = self._client_setup(reader.name, kind, topic)
+                is_compacted = topic == self.topics.compacted
+                setup = self._client_setup(reader.name, kind, topic)._replace(skips_deleted=is_compacted)
                 self._background.append(tasks.create_task(reader.read_topic(setup)))
 
     async def _delete_records(self) -> None:
