@@ -2,27 +2,19 @@
 
 import asyncio
 import socket
+from collections.abc import Sequence
 from contextlib import closing
 
 
-async def connect(address: str) -> socket.socket:
-    """Connect to `host:port`, to the first of the host's addresses that accepts. Raises OSError.
-
-    `asyncio.open_connection` is not used: if it is cancelled while uvloop resolves the name, asyncio logs an error that
-    nobody can act on.
-    """
-    host, _, port = address.rpartition(":")
-    loop = asyncio.get_running_loop()
-    addresses = await loop.getaddrinfo(host.strip("[]"), int(port), type=socket.SOCK_STREAM)
-    failure: OSError = OSError(f"{host} has no address")
-    for family, kind, protocol, _, target in addresses:
-        sock = socket.socket(family, kind, protocol)
-        sock.setblocking(False)
-        with closing(sock) as closes:
-            try:
-                await loop.sock_connect(sock, target)
-            except OSError as error:
-                failure = error
-                continue
-            return socket.socket(fileno=closes.detach())
+async def connect(addresses: Sequence[str], port: int) -> socket.socket:
+    """Connect to the first of a host's IP addresses that accepts. Raises OSError."""
+    failure = OSError("the host has no address")
+    for address in addresses:
+        try:
+            with closing(socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)) as opened:
+                opened.setblocking(False)
+                await asyncio.get_running_loop().sock_connect(opened, (address, port))
+                return socket.socket(fileno=opened.detach())
+        except OSError as error:
+            failure = error
     raise failure

@@ -7,7 +7,6 @@ records. `NodeNetwork` uses it for everything that it does not send over plain T
 import asyncio
 import logging
 import re
-import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
@@ -20,6 +19,7 @@ from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogg
 from ottla.cluster.peers.connecting import connect
 from ottla.cluster.peers.grpc_departures import cancelled, until_caller_leaves
 from ottla.cluster.peers.grpc_proxy import GrpcProxy
+from ottla.cluster.peers.host_names import Addresses, HostNames, grpc_target, port_of
 from ottla.cluster.peers.network import (
     FRAME_BYTES_MAX,
     PROTOCOLS,
@@ -54,8 +54,6 @@ CALLS = ""
 SETTLED = frozenset(grpc.ChannelConnectivity) - {grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING}
 TLS_FAILURE = re.compile(r"SSL routines|CERTIFICATE_VERIFY_FAILED|Hostname Verification|not in peer certificate")
 """Finds the errors of gRPC that an operator must fix, unlike those of a peer that is down."""
-UNKNOWN_NAME = frozenset({socket.EAI_NONAME, socket.EAI_NODATA})
-"""The resolver's answers that a name has no address. With its other errors, such as EAI_AGAIN, it does not know."""
 
 TCP_USER_TIMEOUT_MS = 2000
 """Both ends give up a connection if sent data is not confirmed for this long.
@@ -78,13 +76,11 @@ CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
     ("grpc.max_send_message_length", FRAME_BYTES_MAX),
     ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.initial_reconnect_backoff_ms", 50),
+    ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 250),
-    ("grpc.min_reconnect_backoff_ms", 1000),
-    # A restarted container may be back under its name long before the default of 30 s.
-    ("grpc.dns_min_time_between_resolutions_ms", 100),
+    # Despite its name, this is the timeout of an attempt to connect.
+    ("grpc.min_reconnect_backoff_ms", int(CONNECT_TIMEOUT_S * 1000)),
     ("grpc.enable_retries", 0),
-    ("grpc.http2.write_buffer_size", 1 << 20),
     # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
     ("grpc.http2.lookahead_bytes", 4 << 20),
 ]
@@ -98,7 +94,6 @@ SERVER_OPTIONS = [
     # By default, a server ends connections that ping more often than every five minutes.
     ("grpc.http2.max_ping_strikes", 0),
     ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.http2.max_pings_without_data", 0),
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
     ("grpc.max_send_message_length", FRAME_BYTES_MAX),
     ("grpc.so_reuseport", 0),
@@ -115,6 +110,13 @@ class _PeerChannel(NamedTuple):
     """CALLS, or the method of the streams that use the connection."""
 
 
+class _Connection(NamedTuple):
+    """A channel, and the addresses that it connects to."""
+
+    channel: grpc.aio.Channel
+    addresses: Addresses
+
+
 class GrpcPeerNetwork:
     """One node's peer listener and its channels to the other nodes."""
 
@@ -126,6 +128,7 @@ class GrpcPeerNetwork:
         tls: "PeerTls | None" = None,
         *,
         advertised: str = "",
+        names: HostNames | None = None,
     ) -> None:
         """The node binds the address `listen`, and other nodes reach it at `advertised`."""
         self._advertised = advertised
@@ -133,11 +136,12 @@ class GrpcPeerNetwork:
         self._listen = listen
         self._cluster_id = cluster_id
         self._tls = tls
+        self._names = names or HostNames()
         self.listener_tls = tls if tls is not None and tls.listens else None
         self._plain: set[Peer] = set()
         """The peers whose listeners did not use TLS at the last connection, while the cluster changes to TLS."""
         self._limited_log = RateLimitedLogger(log, LASTING_S)
-        self._channels: dict[_PeerChannel, grpc.aio.Channel] = {}
+        self._channels: dict[_PeerChannel, _Connection] = {}
         self._server: grpc.aio.Server | None = None
         self._proxy: GrpcProxy | None = None
         self._other_services: list[grpc.GenericRpcHandler] = []
@@ -167,14 +171,16 @@ class GrpcPeerNetwork:
     ) -> bytes:
         """Send one request and return the reply. Raises PeerGoneError, PeerRefusedError."""
         key = _PeerChannel(peer, CALLS)
-        channel = await self._channel(key)
-        call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{method}")
+        connection = await self._connection(key)
+        call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = connection.channel.unary_unary(f"/{SERVICE}/{method}")
         try:
             reply = await call(request, timeout=timeout_s, metadata=self._metadata(peer))
         except grpc.aio.AioRpcError as error:
             if error.code() == grpc.StatusCode.UNAVAILABLE:
-                await self._discard(key, channel, error.details() or "")
-            raise _translate(peer, error) from None
+                await self._discard(key, connection, error.details() or "")
+            if isinstance(failure := _translate(peer, error), PeerRefusedError):
+                await self._check_refusal(key, connection, failure)
+            raise failure from None
         except asyncio.CancelledError:
             if cancelled_by_us():
                 raise
@@ -186,8 +192,8 @@ class GrpcPeerNetwork:
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
         """Open a stream for the lifetime of the context. Raises PeerGoneError, PeerRefusedError."""
         key = _PeerChannel(peer, method)
-        channel = await self._channel(key)
-        method_call: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = channel.stream_stream(
+        connection = await self._connection(key)
+        method_call: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = connection.channel.stream_stream(
             f"/{SERVICE}/Stream{method}"
         )
         call = method_call(metadata=self._metadata(peer))
@@ -195,7 +201,10 @@ class GrpcPeerNetwork:
             await _connected(peer, call)
             yield _ClientStream(peer, call)
         except PeerGoneError as error:
-            await self._discard(key, channel, str(error))
+            await self._discard(key, connection, str(error))
+            raise
+        except PeerRefusedError as error:
+            await self._check_refusal(key, connection, error)
             raise
         finally:
             call.cancel()
@@ -203,38 +212,38 @@ class GrpcPeerNetwork:
     async def connect_ahead(self, peer: Peer, method: str) -> None:
         """Connect the channel for a method's streams, unless it is connected. Raises PeerGoneError."""
         key = _PeerChannel(peer, method)
-        channel = await self._channel(key)
+        connection = await self._connection(key)
+        channel = connection.channel
         with suppress(TimeoutError):
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 while (state := channel.get_state(try_to_connect=True)) not in SETTLED:
                     await channel.wait_for_state_change(state)
         if state is not grpc.ChannelConnectivity.READY:
-            await self._discard(key, channel, "")
+            await self._discard(key, connection, "")
             raise PeerGoneError(f"{peer} did not accept the connection")
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
-        """Check with a TCP connect whether a process listens. A name that no longer exists means a dead host.
+        """Check with a TCP connect whether a process listens.
 
-        Other errors do not prove that the peer is dead: a name server that fails, no route, or no free file descriptor.
+        Only a refusal shows that none does. No route, or no free file descriptor, says nothing about the peer.
         """
-        try:
-            async with asyncio.timeout(timeout_s):
-                opened = await connect(peer.address)
-        except ConnectionRefusedError:
-            return Probe.DEAD
-        except socket.gaierror as error:
-            return Probe.DEAD if error.errno in UNKNOWN_NAME and _has_descriptor() else Probe.SILENT
-        except OSError:
-            return Probe.SILENT
-        opened.close()
-        return Probe.ALIVE
+
+        async def knock(addresses: Addresses) -> Probe:
+            try:
+                (await connect(addresses, port_of(peer))).close()
+            except OSError as error:
+                return Probe.DEAD if isinstance(error, ConnectionRefusedError) else Probe.SILENT
+            return Probe.ALIVE
+
+        return await self._names.probe(peer, timeout_s, knock)
 
     async def close(self) -> None:
         """Stop listening and break all connections."""
         if self._server is not None:
             await (self._server.stop(grace=0) if self._proxy is None else self._proxy.stop(self._server))
-        for channel in self._channels.values():
-            await channel.close(grace=0)
+        self._names.close()
+        for connection in tuple(self._channels.values()):
+            await connection.channel.close(grace=0)
         self._channels.clear()
 
     async def check_caller(self, context: "Context", method: str) -> Greeting:
@@ -282,29 +291,41 @@ class GrpcPeerNetwork:
         """Return the TLS for connections to a peer; None for plain text."""
         return None if peer in self._plain else self._tls
 
-    async def _channel(self, key: "_PeerChannel") -> grpc.aio.Channel:
+    async def _connection(self, key: _PeerChannel) -> _Connection:
+        """Return a channel that is connected, or else one to the peer's present addresses. Raises PeerGoneError."""
+        known = self._channels.get(key)
+        if known is not None and known.channel.get_state() is grpc.ChannelConnectivity.READY:
+            return known
+        addresses = await self._names.find(key.peer)
+        if (known := self._channels.get(key)) is not None and set(known.addresses) != set(addresses):
+            await self._discard(key, known, "")
         if key not in self._channels and self._tls is not None and self._tls.migrates:
-            if await listens_with_tls(key.peer):
+            if await listens_with_tls(key.peer, addresses):
                 self._plain.discard(key.peer)
             else:
                 self._plain.add(key.peer)
-        channel = self._channels.get(key)
-        if channel is None:
-            channel = self._channels[key] = self._new_channel(key.peer)
-        return channel
+        if key not in self._channels:
+            self._channels[key] = _Connection(self._new_channel(key.peer, addresses), addresses)
+        return self._channels[key]
 
-    def _new_channel(self, peer: Peer) -> grpc.aio.Channel:
-        tls = self.tls_for(peer)
+    def _new_channel(self, peer: Peer, addresses: Addresses) -> grpc.aio.Channel:
+        target, tls = grpc_target(peer, addresses), self.tls_for(peer)
         if tls is None:
-            return grpc.aio.insecure_channel(peer.address, options=CHANNEL_OPTIONS)
+            return grpc.aio.insecure_channel(target, [*CHANNEL_OPTIONS, ("grpc.default_authority", peer.address)])
         options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", tls.name_of(peer.node_id))]
-        return grpc.aio.secure_channel(peer.address, tls.grpc_channel_credentials(), options=options)
+        return grpc.aio.secure_channel(target, tls.grpc_channel_credentials(), options=options)
 
-    async def _discard(self, key: "_PeerChannel", failed: grpc.aio.Channel, reason: str) -> None:
-        """Remove a failed channel so that the next attempt opens a new one: the old one may keep waiting for a name
-        that did not resolve while the peer's host was down. A newer channel from a concurrent call stays.
+    async def _check_refusal(self, key: _PeerChannel, connection: _Connection, refusal: PeerRefusedError) -> None:
+        """Raise PeerGoneError, and remove the channel, if the refusal may have come from a former address."""
+        try:
+            await self._names.check_refusal(key.peer, connection.addresses, refusal)
+        except PeerGoneError:
+            await self._discard(key, connection, "")
+            raise
 
-        The new channel also has the newest certificates.
+    async def _discard(self, key: _PeerChannel, failed: _Connection, reason: str) -> None:
+        """Remove a failed channel. The next attempt opens a new one, which connects at once and has the newest
+        certificates. A newer channel from a concurrent call stays.
         """
         if TLS_FAILURE.search(reason):
             hint = "compare listener.security.protocol.map and the peer certificates of both nodes"
@@ -313,7 +334,7 @@ class GrpcPeerNetwork:
             )
         if self._channels.get(key) is failed:
             del self._channels[key]
-        await failed.close()
+        await failed.channel.close()
 
     def _metadata(self, peer: Peer) -> tuple[tuple[str, str], ...]:
         return (
@@ -455,12 +476,3 @@ def _translate(peer: Peer, error: grpc.aio.AioRpcError) -> PeerGoneError | PeerR
 def _closed(peer: Peer) -> PeerGoneError:
     """Return the error for a closed channel: a failure of one call closes it and ends all other calls to that peer."""
     return PeerGoneError(f"the connection to {peer} was closed")
-
-
-def _has_descriptor() -> bool:
-    """Whether this process can open a file descriptor. Without one, no name can be resolved."""
-    try:
-        socket.socket().close()
-    except OSError:
-        return False
-    return True

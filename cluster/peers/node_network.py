@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from ottla.cluster.peers import request_stream
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
+from ottla.cluster.peers.host_names import HostNames, Resolver, system_resolver
 from ottla.cluster.peers.network import (
     INTRODUCE,
     AcceptedStream,
@@ -80,6 +81,7 @@ class NodeNetwork:
         advertised: str = "",
         control_port: int = 0,
         forwarded_bytes: int = MAX_FORWARDED_BYTES,
+        resolver: Resolver = system_resolver,
     ) -> None:
         """The peer listener binds the address `listen`, and other nodes reach it at `advertised`.
 
@@ -87,8 +89,9 @@ class NodeNetwork:
         """
         self._forwarded_bytes = forwarded_bytes
         self._control_endpoint = Endpoint(PEER, listen.rpartition(":")[0], control_port)
-        self.grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised)
-        self._tcp = TcpStreams(node_id, cluster_id, self.grpc.listener_tls, advertised)
+        names = HostNames(resolver)
+        self.grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised, names=names)
+        self._tcp = TcpStreams(node_id, cluster_id, self.grpc.listener_tls, names, advertised)
         self._ports: dict[Peer, int] = {}
         self._blocked: dict[Peer, float] = {}
         """Loop time until which a peer's TCP port is not tried."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from ottla.cluster.peers.connecting import connect
+from ottla.cluster.peers.host_names import Addresses, HostNames
 from ottla.cluster.peers.network import (
     FRAME_BYTES_MAX,
     ClusterIdSource,
@@ -108,12 +109,15 @@ class TcpStream:
 class TcpStreams:
     """Serves streams on a separate port, and opens streams to other nodes."""
 
-    def __init__(self, node_id: int, cluster_id: ClusterIdSource, tls: "PeerTls | None", advertised: str = "") -> None:
+    def __init__(
+        self, node_id: int, cluster_id: ClusterIdSource, tls: "PeerTls | None", names: HostNames, advertised: str = ""
+    ) -> None:
         """`tls` applies to the streams that this node serves. Other nodes reach it at `advertised`."""
         self._advertised = advertised
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._tls = tls
+        self._names = names
         self._listening: ListeningPort | None = None
         self._serving: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
         self.port = 0
@@ -170,16 +174,19 @@ class TcpStreams:
         """Open a stream to the port of a peer's TCP streams. Raises PeerGoneError, PeerRefusedError, and OSError
         (including TimeoutError) if nothing answers there.
         """
+        addresses = await self._names.find(peer)
         writer: asyncio.StreamWriter | None = None
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                reader, writer = await self._connected(peer, port, tls)
+                reader, writer = await self._connected(peer, addresses, port, tls)
                 stream = TcpStream(peer, reader, writer)
                 greeting = Greeting.of(self._node_id, peer.node_id, self._cluster_id(), self._advertised)
                 await stream.send(msgspec.msgpack.encode(_Opening(greeting, method)))
                 refusal = await stream.receive(GREETING_BYTES_MAX)
             if refusal:
-                raise PeerRefusedError(refusal.decode(errors="replace"))
+                error = PeerRefusedError(refusal.decode(errors="replace"))
+                await self._names.check_refusal(peer, addresses, error)
+                raise error
             yield stream
         finally:
             if writer is not None and tls is not None:
@@ -189,10 +196,9 @@ class TcpStreams:
                 writer.close()
 
     async def _connected(
-        self, peer: Peer, port: int, tls: "PeerTls | None"
+        self, peer: Peer, addresses: Addresses, port: int, tls: "PeerTls | None"
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        host = peer.address.rpartition(":")[0]
-        with closing(await connect(f"{host}:{port}")) as opened:
+        with closing(await connect(addresses, port)) as opened:
             reader, writer = await asyncio.open_connection(
                 sock=socket.socket(fileno=opened.detach()),
                 ssl=None if tls is None else tls.client_context,

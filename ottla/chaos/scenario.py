@@ -329,6 +329,8 @@ class SimulatorOptions(_Section, frozen=True):
     """How long a node that shuts down waits until the cluster can spare it."""
     cold_reads: bool = False
     """Files leave the page cache again and again."""
+    slow_lookups: bool = False
+    """The name lookups of some nodes take up to five seconds, again and again."""
     frequent_checkpoints: bool = False
     """Each log with new records gets a checkpoint every second, and a power cut waits for one."""
     flaky_store: bool = False

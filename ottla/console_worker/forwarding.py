@@ -16,6 +16,7 @@ import msgspec
 from ottla.client.channels import CHANNEL_OPTIONS
 from ottla.client.errors import ClosedError, NoBrokerError
 from ottla.cluster.console.worker_protocol import PeerAccess, PeerListener
+from ottla.cluster.peers.host_names import HostNames
 from ottla.cluster.peers.network import Peer, PeerGoneError
 from ottla.cluster.peers.tls_detection import listens_with_tls
 from ottla.cluster.security.caller import CALLER_KEY, Caller
@@ -32,6 +33,7 @@ class PeerConnections:
         """The addresses of all peer listeners. The list changes in place, so whoever holds it sees new nodes."""
         self._access = access or PeerAccess(node_id=-1, cluster_id="", peers=[], certificate=None)
         self._channels: dict[PeerListener, grpc.aio.Channel] = {}
+        self._names = HostNames()
         self._plain: set[PeerListener] = set()
         """The peers that listen without TLS, while the cluster changes to TLS."""
 
@@ -85,7 +87,8 @@ class PeerConnections:
         # The calls to a node that does not answer fail anyway, and the next request asks it again.
         with suppress(PeerGoneError, TimeoutError):
             async with asyncio.timeout(DETECTION_S):
-                is_plain = not await listens_with_tls(Peer(peer.node_id, peer.address))
+                node = Peer(peer.node_id, peer.address)
+                is_plain = not await listens_with_tls(node, await self._names.find(node))
             was_plain = peer in self._plain
             if is_plain:
                 self._plain.add(peer)

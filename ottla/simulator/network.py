@@ -7,12 +7,13 @@ as with TCP (see `Links`). When a process dies, its streams break at once, unles
 import asyncio
 import hashlib
 import random
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from contextvars import copy_context
 from functools import cached_property
 from math import inf
 
+from ottla.cluster.peers.host_names import Addresses, HostNames
 from ottla.cluster.peers.links import Links
 from ottla.cluster.peers.network import (
     AcceptedStream,
@@ -30,6 +31,8 @@ from ottla.cluster.peers.network import (
 
 QUEUE_FRAMES = 64
 REPEAT_DELAYS_S = (0.02, 0.2, 2.0, 10.0)
+SLOW_LOOKUPS_S = (0.3, 1.2, 5.0)
+"""A far name server, an overloaded one, and a dead first one."""
 
 
 class SimNetwork:
@@ -47,6 +50,8 @@ class SimNetwork:
         """The longest extra delay of the requests of some methods, in seconds."""
         self.repeat_chances: dict[str, float] = {}
         """By method: the probability that a request arrives a second time, later."""
+        self.lookup_s: dict[int, float] | None = None
+        """How long the name lookups of some nodes take. With None, nodes that start make no lookups at all."""
         self._trace = hashlib.sha256()
 
     @cached_property
@@ -72,6 +77,17 @@ class SimNetwork:
         if method in self.repeat_chances and self._rng.random() < self.repeat_chances[method]:
             return self._rng.uniform(0, self._rng.choice(REPEAT_DELAYS_S))
         return 0.0
+
+    async def slow_down_lookups(self, rng: random.Random, nodes: Sequence[int]) -> None:
+        """Make the lookups of some nodes slow for a while, again and again, until cancelled."""
+        try:
+            while True:
+                await asyncio.sleep(rng.uniform(0, 3))
+                self.lookup_s = dict.fromkeys(rng.sample(nodes, rng.randint(1, len(nodes))), rng.choice(SLOW_LOOKUPS_S))
+                await asyncio.sleep(rng.uniform(0, 15))
+                self.lookup_s = {}
+        finally:
+            self.lookup_s = {}
 
     async def travel(self, source: int, target: int, size: int, opened_s: float = inf) -> None:
         """Wait as long as a frame takes to arrive. Raises PeerGoneError when the connection breaks."""
@@ -157,7 +173,14 @@ class SimPeerNetwork:
         self._service: PeerService | None = None
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._context = copy_context()
+        self._names = None if network.lookup_s is None else HostNames(self._resolve)
+        self._called: set[Peer] = set()
+        """The peers that need no lookup for a call, as if there were a connection."""
         self.dead = False
+
+    async def _resolve(self, host: str) -> Addresses:
+        await asyncio.sleep((self._network.lookup_s or {}).get(self.node_id, 0.0))
+        return (host,)
 
     async def serve(self, service: PeerService) -> None:
         """Accept calls and streams at this node's address."""
@@ -170,6 +193,9 @@ class SimPeerNetwork:
         """Send a request and return the reply. Either may be lost, which raises PeerGoneError."""
         try:
             async with asyncio.timeout(timeout_s):
+                if self._names is not None and peer not in self._called:
+                    await self._names.find(peer)
+                    self._called.add(peer)
                 await self._network.travel(self.node_id, peer.node_id, len(request))
                 if delay_s := self._network.extra_delay_s(method):
                     await asyncio.sleep(delay_s)
@@ -187,6 +213,8 @@ class SimPeerNetwork:
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
         """Open a stream. Both directions break together."""
+        if self._names is not None:
+            await self._names.find(peer)
         await self._network.travel(self.node_id, peer.node_id, 0)
         listener = self._find(peer, method)
         outbound = _Pipe(self._network, self.node_id, peer.node_id)
@@ -208,11 +236,19 @@ class SimPeerNetwork:
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
         """Probe a peer. A dead process is reported at once; a cut link looks like a silent peer."""
+        if self._names is not None:
+            return await self._names.probe(peer, timeout_s, lambda _: self._knock(peer))
         try:
             async with asyncio.timeout(timeout_s):
-                await self._network.travel(self.node_id, peer.node_id, 0)
-                await self._network.travel(peer.node_id, self.node_id, 0)
-        except (TimeoutError, PeerGoneError):
+                return await self._knock(peer)
+        except TimeoutError:
+            return Probe.SILENT
+
+    async def _knock(self, peer: Peer) -> Probe:
+        try:
+            await self._network.travel(self.node_id, peer.node_id, 0)
+            await self._network.travel(peer.node_id, self.node_id, 0)
+        except PeerGoneError:
             return Probe.SILENT
         listener = self._network.listeners.get(peer.address)
         return Probe.ALIVE if listener is not None and not listener.dead else Probe.DEAD
@@ -224,6 +260,8 @@ class SimPeerNetwork:
     def kill(self) -> None:
         """End the process: cancel all its work for peers, and break its streams."""
         self.dead = True
+        if self._names is not None:
+            self._names.close()
         for task in list(self._tasks):
             task.cancel()
 

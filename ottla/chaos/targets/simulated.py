@@ -65,6 +65,8 @@ class _ImpairedCluster(SimCluster):
         self.network.links = self.impairments = Impairments(self.stream("impairments"))
         self.options = scenario.simulator or SimulatorOptions()
         self.yield_chance = self.options.yield_chance
+        if self.options.slow_lookups:
+            self.network.lookup_s = {}
         if self.options.frequent_checkpoints:
             self.recovery_cost_max = 0
         self._host_of = {node: host[0] for host in scenario.hosts for node in host}
@@ -186,9 +188,11 @@ class SimulatedTarget:
         return machine.serves and machine.broker is not None and machine.broker.joiner.enrolled.is_set()
 
     async def disturb(self) -> None:
-        """Evict files from the page cache and disturb the object store, if the scenario says so, until cancelled."""
+        """Disturb the page cache, name lookups and the object store, if the scenario says so, until cancelled."""
         rng = self.cluster.stream("page cache")
         async with asyncio.TaskGroup() as tasks:
+            if self.cluster.options.slow_lookups:
+                tasks.create_task(self.cluster.network.slow_down_lookups(self.cluster.stream("lookups"), self.ids))
             if self.cluster.options.flaky_store:
                 tasks.create_task(self.cluster.stores.misbehave())
             if self.cluster.options.damaging_store:

@@ -5,7 +5,7 @@ import random
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from unittest.mock import AsyncMock
+from unittest.mock import Mock
 
 import pytest
 
@@ -132,5 +132,5 @@ async def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() 
     [(socket.EAI_NONAME, Probe.DEAD), (socket.EAI_AGAIN, Probe.SILENT), (socket.EAI_FAIL, Probe.SILENT)],
 )
 async def test_a_failing_name_server_proves_no_death(code: int, found: Probe, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ottla.cluster.peers.grpc_network.connect", AsyncMock(side_effect=socket.gaierror(code, "")))
+    monkeypatch.setattr("socket.getaddrinfo", Mock(side_effect=socket.gaierror(code, "")))
     assert await GrpcPeerNetwork(1, "127.0.0.1:0", lambda: "").probe(Peer(2, "node2:9190"), LIMIT_S) is found

@@ -15,6 +15,7 @@ import structlog
 from ottla.cluster.messaging.conditional.conditional_leader import PUBLISH_CONDITIONAL
 from ottla.cluster.messaging.delays.delay_service import STORE_DELAYED
 from ottla.cluster.messaging.publishing.publish_leader import PUBLISH
+from ottla.cluster.peers.host_names import HostNames
 from ottla.cluster.peers.network import (
     AcceptedStream,
     Peer,
@@ -149,7 +150,7 @@ async def test_a_node_of_another_cluster_is_refused() -> None:
     async with two_nodes(Echo()) as (here, peer):
         assert await echoed(here, peer, "Raft") == b"x"
         stranger = NodeNetwork(3, f"{HOST}:0", lambda: "another")
-        tcp = TcpStreams(3, lambda: "another", None)
+        tcp = TcpStreams(3, lambda: "another", None, HostNames())
         port = here._ports[peer]
         with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
             await echoed(stranger, peer, "Raft")

@@ -17,6 +17,7 @@ from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.certificates.errors import CertificateError
 from ottla.cluster.peers.grpc_network import SERVICE
 from ottla.cluster.peers.grpc_proxy import _grpc_address
+from ottla.cluster.peers.host_names import HostNames
 from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError, PeerRefusedError, PeerStream
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.ports import ListeningPort
@@ -78,7 +79,7 @@ async def talks(network: NodeNetwork, peer: Peer) -> None:
 
 
 async def open_tcp(tls: PeerTls | None, peer: Peer, port: int) -> None:
-    async with TcpStreams(1, lambda: "c", None).open(peer, port, "Raft", tls):
+    async with TcpStreams(1, lambda: "c", None, HostNames()).open(peer, port, "Raft", tls):
         pass
 
 
