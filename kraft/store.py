@@ -17,9 +17,11 @@ import msgspec
 
 from ottla.common import formats
 from ottla.kraft import snapshot_file, synced_end
+from ottla.kraft.raft.membership import NOBODY, Membership
 from ottla.kraft.raft.messages import Entry, EntryKind, HardState, SnapshotMeta
 from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Persist, Restored
 from ottla.kraft.snapshot_file import SnapshotFile
+from ottla.migrations.data_directory import id_file
 from ottla.records.batch import BatchHeader, iter_headers, iter_validated
 from ottla.records.buffer import Buffer
 from ottla.records.record import UNREADABLE, BatchBuilder, decode_batch
@@ -313,10 +315,9 @@ class StoreContent(NamedTuple):
     """What `peek` has found in the files of a store."""
 
     directory_id: bytes | None
-    snapshot: SnapshotMeta | None
-    snapshot_data: bytes
-    entries: list[Entry]
-    """The entries after the snapshot, committed or not."""
+    membership: Membership
+    batches: list[bytes]
+    """The snapshot's data and that of the commands after it, committed or not."""
 
 
 def peek(disk: Disk) -> StoreContent:
@@ -324,10 +325,10 @@ def peek(disk: Disk) -> StoreContent:
 
     Raises UnreadableFileError, OSError.
     """
-    snapshot, snapshot_data, entries = None, b"", list[Entry]()
+    index, membership, batches, entries = 0, NOBODY, [], list[Entry]()
     if snapshots := snapshot_file.find(disk, FOLDER):
         with closing(SnapshotFile(disk, f"{FOLDER}/{snapshots[-1]}")) as latest:
-            snapshot, snapshot_data = latest.meta, latest.data()
+            index, membership, batches = latest.meta.index, latest.meta.membership, [latest.data()]
     segments, _void = segment_name.resolve(filter(None, map(segment_name.parse, disk.list(FOLDER))))
     for segment in segments:
         # A truncation leaves its entries in the previous segment.
@@ -335,10 +336,13 @@ def peek(disk: Disk) -> StoreContent:
         with closing(disk.open(f"{FOLDER}/{segment.file_name}")) as file, suppress(*UNREADABLE):
             data = file.read(0, file.size)
             for position, header in iter_validated(data):
-                if snapshot is None or header.base_offset > snapshot.index:
+                if header.base_offset > index:
                     entries.append(_entry(data, position, header))
-    directory_id = checkpoint.read_known(disk, f"{FOLDER}/{ID_FILE}", formats.IDENTITY_FILE)
-    return StoreContent(directory_id, snapshot, snapshot_data, entries)
+    batches += (entry.data for entry in entries if entry.kind is EntryKind.COMMAND)
+    if changes := [entry.data for entry in entries if entry.kind is EntryKind.MEMBERSHIP]:
+        membership = Membership.decode(changes[-1])
+    id_path = f"{FOLDER}/{id_file(ID_FILE, disk.list(FOLDER))}"
+    return StoreContent(checkpoint.read_known(disk, id_path, formats.IDENTITY_FILE), membership, batches)
 
 
 @contextmanager
@@ -365,7 +369,7 @@ def _batch(entry: Entry) -> bytes:
 
 async def _read_or_write_id(disk: Disk, folder: str, new_id: bytes) -> bytes:
     """Return the folder's id, and write it first if there is none. Raises UnreadableFileError, OSError."""
-    path = f"{folder}/{ID_FILE}"
+    path = f"{folder}/{id_file(ID_FILE, disk.list(folder))}"
     stored_id = checkpoint.read_known(disk, path, formats.IDENTITY_FILE)
     if stored_id is not None:
         return stored_id

@@ -11,7 +11,6 @@ from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.membership.admission import JoinQuorum
 from ottla.cluster.membership.introductions import request_introduction, request_introductions
 from ottla.cluster.membership.join_decision import FormCluster, JoinCluster, NodeIntroduction, RetryJoin, next_step
-from ottla.cluster.membership.old_levels import older_nodes_obstacle
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork
@@ -22,6 +21,7 @@ from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import MIN_METADATA_LEVEL
 from ottla.kraft.raft.membership import Membership
+from ottla.migrations.lowest_level import older_nodes_obstacle
 
 log = get_logger("quorum")
 

@@ -36,7 +36,6 @@ from ottla.cluster.membership import directory_id
 from ottla.cluster.membership.cluster_joiner import ClusterJoiner, Identity
 from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
 from ottla.cluster.membership.lineage import lineage
-from ottla.cluster.membership.old_levels import outlast_older_nodes
 from ottla.cluster.membership.quorum_port import QuorumPort
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
@@ -88,6 +87,7 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.store import RaftStore
+from ottla.migrations.lowest_level import outlast_older_nodes
 from ottla.storage.log_directory import LogDirectory
 
 MAX_DELAYED_ELECTION_MS = 1500
@@ -239,7 +239,7 @@ class Broker:
             in_use=lambda node_id: self.replicas.in_use(node_id),
             compare_logs=lambda partitions: self.leaderless.compare_logs(partitions),
             outlast_older_nodes=lambda: outlast_older_nodes(
-                self.metadata, self.joiner.ask_members, config.broker_session_timeout_ms / 1000
+                self.image.brokers.values(), self.joiner.ask_members, config.broker_session_timeout_ms / 1000
             ),
         )
         self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level)

@@ -11,6 +11,7 @@ from ottla.common.node_log import get_logger
 from ottla.kraft import recovery
 from ottla.kraft.metadata.effective_config import ignored_static
 from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 
 log = get_logger("broker")
 
@@ -89,8 +90,10 @@ class Lifecycle:
             while not broker.lease.registered.is_set():
                 try:
                     await broker.lease.register_broker()
-                except UnsupportedMetadataLevelError as refusal:
-                    await ask_for_lowest_level(refusal, broker.metadata, broker.controller_client)
+                except UnsupportedMetadataLevelError:
+                    await ask_for_lowest_level(broker.metadata, broker.controller_client)
+                    if broker.image.metadata_level > LATEST_METADATA_LEVEL:
+                        raise
             await broker.metadata.applied(broker.incarnation.broker_epoch)
             tasks.create_task(broker.lease.run_lease_renewals())
             # The node may be unfenced from now on, and report that it serves while it waits for the disk.

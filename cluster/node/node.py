@@ -36,7 +36,7 @@ from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, Serv
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
-from ottla.cluster.membership.old_levels import find_old_directory, wait_to_open
+from ottla.cluster.membership.old_levels import find_old_directory, migrate
 from ottla.cluster.node.access.security_removal import record_access_controls, refuse_security_removal
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.environment import BrokerEnvironment
@@ -188,7 +188,7 @@ class Node:
     ) -> None:
         if old := find_old_directory(environment.disk):
             voters = parse_voters(self._config.controller_quorum_voters)
-            waiting = wait_to_open(old, self._config.node_id, voters, network.grpc)
+            waiting = migrate(environment.disk, old, self._config.node_id, voters, network.grpc)
             await run_until_first_ends(waiting, self._signalled.wait(), self._stop_requested.wait())
             if self._signalled.is_set() or self._stop_requested.is_set():
                 return

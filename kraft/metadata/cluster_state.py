@@ -3,12 +3,13 @@
 import base64
 
 from ottla.common.formats import LEVEL_8
+from ottla.kraft.metadata import records
 from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, OTTLA
 from ottla.kraft.metadata.config_definitions import CLUSTER_ONLY_KEYS
 from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.draft import ControllerResult, Draft
-from ottla.kraft.metadata.effective_config import ConfigSource, topic_resource
 from ottla.kraft.metadata.errors import FeatureUpdateFailedError
+from ottla.kraft.metadata.image import snapshot_records
 from ottla.kraft.metadata.producer_ids import next_free_id
 from ottla.kraft.metadata.records import (
     CLUSTER,
@@ -21,11 +22,10 @@ from ottla.kraft.metadata.records import (
 )
 from ottla.kraft.metadata.replies import Done, MetadataLevelUpdated, ProducerIdBlock
 from ottla.kraft.metadata.requests import AllocateProducerIds, Bootstrap, ReadIndex, UpdateMetadataLevel
-from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.migrations.raise_records import records_for_raise
+from ottla.retries import topic_names
 
 PRODUCER_ID_BLOCK = 1000
-OLD_OFFSETS_SEGMENT_BYTES = 100 << 20
-"""The default of `offsets.topic.segment.bytes` below metadata level 7."""
 
 
 def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
@@ -74,7 +74,7 @@ def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> Control
         for node_id, broker in sorted(draft.delta.brokers().items())
         if broker.max_metadata_level < request.level
     ]
-    # The controller raises a cluster to the lowest level only when no older release runs any more (`old_levels`).
+    # The controller raises a cluster to the lowest level only when no older release runs any more (`migrations`).
     if behind and request.level > max(current, MIN_METADATA_LEVEL):
         raise FeatureUpdateFailedError(
             f"the brokers {behind} do not support the metadata level {request.level}: upgrade or unregister them first"
@@ -82,17 +82,10 @@ def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> Control
     if request.level > current:
         draft.emit(FeatureLevel(metadata_level=request.level))
     if current < MIN_METADATA_LEVEL <= request.level:
-        _lower_offsets_segment_bytes(draft)
+        snapshot = records.encode(snapshot_records(draft.image), current)
+        for record in records.decode(records_for_raise(snapshot, draft.static, topic_names)):
+            draft.emit(record)
     return draft.result(MetadataLevelUpdated(level=request.level))
-
-
-def _lower_offsets_segment_bytes(draft: Draft) -> None:
-    """Give `__consumer_offsets` the present default segment size, if it has the old one and nobody has chosen that."""
-    topic = topic_resource(OFFSETS_TOPIC)
-    size, source = draft.config_layers().broker_value("offsets.topic.segment.bytes")
-    has_old_size = draft.image.config(topic).get("segment.bytes") == str(OLD_OFFSETS_SEGMENT_BYTES)
-    if has_old_size and source is ConfigSource.DEFAULT:
-        draft.emit(Config(resource_type=topic.type, name=topic.name, key="segment.bytes", value=size))
 
 
 def allocate_producer_ids(draft: Draft, request: AllocateProducerIds) -> ControllerResult:

@@ -399,14 +399,6 @@ def decode(data: bytes | bytearray | memoryview) -> list[Record]:
         raise _explain(data, error) from error
 
 
-def level_of(data: bytes) -> int:
-    """Return the level at which a batch was written, without decoding its records. Raises UnreadableMetadataError."""
-    try:
-        return _raw_decoder.decode(data)[0]
-    except msgspec.MsgspecError as error:
-        raise _explain(data, error) from error
-
-
 def _explain(data: bytes | bytearray | memoryview, error: Exception) -> UnreadableMetadataError:
     """Return an error that names the unreadable record of the batch, if there is one."""
     try:

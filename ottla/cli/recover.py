@@ -53,15 +53,13 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
     from ottla.cluster.settings.endpoints import PEER, advertised
     from ottla.cluster.settings.node_config import load
     from ottla.kraft import recovery
-    from ottla.kraft.store import FOLDER, RaftStore
-    from ottla.migrations.data_directory import refuse_unversioned
+    from ottla.kraft.store import RaftStore
     from ottla.storage.log_directory import LOCK_FILE
     from ottla.storage.real_disk import RealDisk
 
     settings = load(file, os.environ, assignments)
     folder = _folder(settings.log_dir)
     disk = RealDisk(folder)
-    refuse_unversioned(disk.list(FOLDER))
     lock = disk.lock(LOCK_FILE)
     try:
         store = await RaftStore.open(disk, new_id=os.urandom(16))

@@ -13,7 +13,7 @@ def with_chain_offsets(batch: bytes | bytearray | memoryview) -> bytes:
     """Convert a batch of level 3, whose chains of objects did not say which of their offsets are in use.
 
     A chain was `[url, folder, first, root, objects, created_ms]`, and an offset belonged to the first chain that ended
-    after it. That form did not note which records had left the disks: a leader does so when it next frees some.
+    after it.
 
     Raises msgspec.MsgspecError if the data is no batch. Records that are not in the old form stay as they are.
     """

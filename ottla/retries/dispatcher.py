@@ -159,7 +159,8 @@ class Dispatcher:
 
     async def _begin_replay(self, retry_state: RetryLogState, offset: int) -> None:
         """Make the retry log forget the records that the group reads again from this offset. Raises FencedError."""
-        if retry_state.last_offset >= offset or retry_state.closed:
+        # An early release committed no metadata if it had none, which looks like a reset. Its closed keys stay closed.
+        if retry_state.last_offset >= offset or (retry_state.closed and retry_state.previous_named_group):
             source, replayed = RecordLookup(self._logs, self.source.topic, self.source.partition), []
             for waiting in retry_state.waiting():
                 # A record that retention or compaction has deleted keeps waiting: its copy is the only one.

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ottla.cluster.membership import cluster_joiner
 from ottla.cluster.membership.join_decision import NodeIntroduction
-from ottla.cluster.membership.old_levels import find_old_directory, opening_obstacle
+from ottla.cluster.membership.old_levels import find_old_directory
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata_cache import MetadataCache
@@ -22,6 +22,7 @@ from ottla.kraft.raft.messages import Entry, EntryKind, HardState
 from ottla.kraft.raft.ready import Persist
 from ottla.kraft.snapshot_file import describe
 from ottla.kraft.store import FOLDER, RaftStore
+from ottla.migrations.lowest_level import opening_obstacle
 from ottla.simulator.cluster import SimCluster, until
 from ottla.simulator.disk import SimDisk
 
@@ -176,5 +177,4 @@ async def test_only_a_member_whose_log_ends_at_an_old_level_waits(
     (segment,) = (name for name in disk.list(FOLDER) if name.endswith(".log"))
     disk.open(f"{FOLDER}/{segment}").append(b"a torn write")
 
-    found = find_old_directory(disk)
-    assert (found and found.level) == (OLD if (directory_id, end) == (b"founder", 2) else None)
+    assert (find_old_directory(disk) is not None) == ((directory_id, end) == (b"founder", 2))

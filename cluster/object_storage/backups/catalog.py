@@ -31,7 +31,7 @@ from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, snapshot_records
 from ottla.kraft.metadata.remote_log import Loss, overlap
-from ottla.migrations.object_store import NO_SEQUENCE, short_point_content
+from ottla.migrations.object_store import long_point_content
 from ottla.object_store.store import DamagedObjectError
 from ottla.object_store.urls import normalized_url
 
@@ -272,17 +272,14 @@ def _known_losses(image: MetadataImage, notes: Iterable[LostOffsets]) -> list[Kn
     ]
 
 
-def _saved_topics(image: MetadataImage) -> dict[str, SavedTopic]:
-    return {
+def _encode(saved: SavedMetadata, sequence: int, time_ms: int) -> tuple[RestorePoint, bytes]:
+    image = saved.image
+    topics = {
         topic.name: SavedTopic(
             topic_id, len(topic.partitions), sum(log.size_bytes for log in image.remote_logs.get(topic_id, {}).values())
         )
         for topic_id, topic in image.topics_by_id.items()
     }
-
-
-def _encode(saved: SavedMetadata, sequence: int, time_ms: int) -> tuple[RestorePoint, bytes]:
-    image, topics = saved.image, _saved_topics(saved.image)
     snapshot = records.encode(snapshot_records(replace(image, term_starts=())), image.metadata_level)
     content = _Content(store_url(image), dict(saved.static), saved.has_authorizer, saved.incomplete, topics, snapshot)
     data = _VERSION + msgspec.msgpack.encode(content)
@@ -304,13 +301,9 @@ def _decode(data: memoryview, label: str, point: RestorePoint) -> _Content:
         raise damaged(label, "its metadata")
     formats.RESTORE_POINT.check(data[0], label)
     try:
-        if point.sequence != NO_SEQUENCE:
-            return _content_decoder.decode(data[1:])
-        url, static, snapshot = short_point_content(data[1:])
+        return _content_decoder.decode(long_point_content(data[1:], point.sequence))
     except msgspec.MsgspecError as error:
         raise damaged(label, "its metadata") from error
-    image = _replay(_Content(url, static, False, (), {}, snapshot), url, point).image
-    return _Content(url, static, bool(image.acls), (), _saved_topics(image), snapshot)
 
 
 def _replay(content: _Content, url: str, point: RestorePoint) -> SavedMetadata:

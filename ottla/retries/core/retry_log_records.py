@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from ottla.common import formats
+from ottla.migrations.retry_log import with_retry_headers
 from ottla.records.record import Header, Record
 from ottla.retries.core.attempts import NOT_YET, Attempts
 from ottla.retries.core.header_escapes import escape, unescape
@@ -148,11 +149,12 @@ def original(copy: Record) -> Record:
     """Return a copy as it was in the source, except for its offset."""
     text = dict(copy.headers).get(TIMESTAMP) or b""
     timestamp_ms = int(text) if _INTEGER.fullmatch(text) and -(2**63) <= int(text) < 2**63 else copy.timestamp_ms
-    return copy._replace(timestamp_ms=timestamp_ms, headers=unescape(copy.headers))
+    return copy._replace(timestamp_ms=timestamp_ms, headers=unescape(with_retry_headers(copy.headers)))
 
 
 def read(headers: Sequence[Header]) -> RetryLogRecord | None:
     """Parse the headers; returns None if the record was not written by Ottla. Raises UnknownFormatError."""
+    headers = with_retry_headers(headers)
     fields = {name.removeprefix(PREFIX): value for name, value in headers if name.startswith(PREFIX)}
     try:
         formats.RETRY_LOG_RECORD.check(int(fields.get("version") or 1), "a retry log")

@@ -43,6 +43,8 @@ class RetryLogState:
         """The offset of the latest claim: its writer owns the partition."""
         self.owner = ""
         """The writer of that claim."""
+        self.names_group = self.previous_named_group = True
+        """Whether that claim, and the one before it, name their group. Those of early releases do not."""
         self.claims_without_progress = 0
         """How many owners in a row have claimed the partition without making progress or leaving properly."""
         self.tried: dict[int, Attempts] = {}
@@ -78,6 +80,7 @@ class RetryLogState:
             self.claims_without_progress = self.claims_without_progress + 1 if has_no_progress else 0
             self.claim, self._claimed_at = at, mark.offset
             self.owner = mark.how
+            self.previous_named_group, self.names_group = self.names_group, bool(mark.group)
             if mark.source != self.source:
                 self._reset_for_new_topic(mark.source)
             return

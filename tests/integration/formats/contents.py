@@ -18,6 +18,8 @@ SESSION_MS = "50000"
 SETTINGS = {"log.retention.ms": "-1", "offsets.retention.minutes": str(2**31 - 1)}
 """Nodes need these settings, because the day of the recording will be long ago."""
 METADATA_LEVELS = {
+    "9205a4b": 0,
+    "9205a4b-killed": 0,
     "e9a731ee": 2,
     "4721172f": 3,
     "bba470cf": 4,
@@ -26,7 +28,14 @@ METADATA_LEVELS = {
     "00612b3d": 6,
     "213537ca": 7,
 }
-"""The commit that has written each archive, and its level, oldest first. Level 4 had two forms of backups."""
+"""The commit that has written each archive, and its level, oldest first. Level 4 had two forms of backups.
+
+0 stands for the time before formats had versions, whose levels were counted separately.
+"""
+OLD_GROUPS = ("shop.eu", "shop us west.1")
+"""Up to level 2, these groups did the same as `shop`. The names of their topics had another form then."""
+
+# Since level 2.
 ACCESS = {"authorizer.class.name": "standard", "super.users": "User:ANONYMOUS"}
 USER, PASSWORD = "anna", "a password of Anna"
 """She may read the topic `orders`."""

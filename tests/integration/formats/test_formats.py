@@ -17,6 +17,7 @@ import ottla
 from ottla.client.records import TopicPartition
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
 from ottla.local.cluster import LocalCluster
+from ottla.retries import topic_names
 from ottla.v1 import admin_pb2, messaging_pb2, messaging_pb2_grpc
 from tests.integration.conftest import running
 from tests.integration.formats import contents
@@ -28,7 +29,7 @@ pytestmark = pytest.mark.level("ci")
 
 FOLDER = Path(__file__).parent
 STARTED_MS = time.time_ns() // 1_000_000
-WITHOUT_BACKUP = "e9a731ee"
+FIRST_WITH_BACKUP = 3
 
 
 class Source(NamedTuple):
@@ -45,7 +46,7 @@ def since(first: str) -> pytest.MarkDecorator:
     sources = []
     for release in reversed(releases[releases.index(first) :]):
         sources.append(pytest.param(Source(release, is_backup=False), id=release))
-        if release != WITHOUT_BACKUP:
+        if contents.METADATA_LEVELS[release] >= FIRST_WITH_BACKUP:
             nightly = pytest.mark.level("nightly")
             sources.append(pytest.param(Source(release, is_backup=True), id=f"{release}-restored", marks=nightly))
     return pytest.mark.parametrize("source", sources, scope="module")
@@ -76,7 +77,7 @@ def test_each_archive_is_tested() -> None:
     assert {path.name.removesuffix(".tar.xz") for path in FOLDER.glob("*.tar.xz")} == contents.METADATA_LEVELS.keys()
 
 
-@since("e9a731ee")
+@since("9205a4b")
 def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: Source) -> None:
     async def check() -> None:
         async with ottla.Admin(recorded.bootstrap) as admin, ottla.Consumer(recorded.bootstrap) as consumer:
@@ -123,6 +124,13 @@ def test_users_and_acls_are_there(recorded: LocalCluster) -> None:
 
 
 @since("4721172f")
+def test_the_store_with_the_only_copy_of_records_cannot_be_unset(recorded: LocalCluster) -> None:
+    all_brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
+    with ottla.sync.Admin(recorded.bootstrap) as admin, pytest.raises(ottla.OttlaError, match="tiered-payments-0"):
+        admin.alter_configs(all_brokers, unset=["remote.storage.url"], validate_only=True)
+
+
+@since("4721172f")
 def test_the_old_restore_points_verify_and_a_new_one_does(recorded: LocalCluster) -> None:
     with ottla.sync.Admin(recorded.bootstrap) as admin:
         *_, old = (point for point in admin.restore_points().restore_points if point.time_ms < STARTED_MS)
@@ -132,22 +140,37 @@ def test_the_old_restore_points_verify_and_a_new_one_does(recorded: LocalCluster
     assert old.size_bytes > 0
 
 
-@since("e9a731ee")
-async def test_the_app_handles_what_its_earlier_version_had_not_finished(recorded: LocalCluster) -> None:
-    app = ottla.App("shop", bootstrap=recorded.bootstrap)
+@since("9205a4b")
+async def test_the_app_handles_what_its_earlier_version_had_not_finished(
+    recorded: LocalCluster, source: Source
+) -> None:
+    groups = ("shop", *(contents.OLD_GROUPS if contents.METADATA_LEVELS[source.release] <= 2 else ()))
+    logs = {f"{topic_names.retry_log(group, 'orders')}-{partition}" for group in groups for partition in (0, 1)}
+    for node in recorded.nodes:
+        folders = {path.name for path in (node.folder / f"node{node.node_id}").glob("shop*")}
+        assert folders == logs | {f"{topic_names.dead_letters(group)}-0" for group in groups}
+    for group in groups:
+        await _finish_orders(recorded, group)
+
+
+async def _finish_orders(recorded: LocalCluster, group: str) -> None:
+    app = ottla.App(group, bootstrap=recorded.bootstrap)
+    headers = set()
     attempts: dict[int, int] = {}
 
     @app.listen("orders")
     async def handle(order: int, message: ottla.Message) -> None:
         attempts[order] = message.attempt
+        headers.add(message.headers)
 
     redriven = {*contents.DEAD, contents.NEW_VALUE} - {contents.DISCARDED, contents.EDITED}
-    async with app, ottla.DeadLetters("shop", bootstrap=recorded.bootstrap) as dead_letters:
+    async with app, ottla.DeadLetters(group, bootstrap=recorded.bootstrap) as dead_letters:
         before = {contents.UNFINISHED, *contents.RETRIED}
         await until(lambda: attempts.keys() == before, "the unfinished orders are handled")
         assert {order: attempts[order] for order in contents.RETRIED} == dict.fromkeys(contents.RETRIED, 2)
         assert await dead_letters.redrive(await dead_letters.find()) == len(redriven)
         await until(lambda: attempts.keys() == before | redriven, "the dead letters are handled")
+    assert headers == {(("shop", b"north"),)}
 
 
 async def _values(consumer: ottla.Consumer, topic: str, last: bytes) -> list[bytes | None]:

@@ -5,19 +5,23 @@ from uuid import UUID
 import msgspec
 import pytest
 
+from ottla import App, DeadLetter, Retry
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue
-from ottla.cluster.membership.old_levels import find_old_directory
+from ottla.cluster.membership.join_decision import NodeIntroduction
 from ottla.cluster.object_storage.backups.catalog import decode_restore_point
 from ottla.cluster.object_storage.chains.object_format import decode_manifest, digest
 from ottla.cluster.object_storage.keys import ObjectName, RestorePoint
-from ottla.errors import OttlaError
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.errors import UnreadableMetadataError
 from ottla.kraft.metadata.remote_log import ManifestEntry, RemoteLog, RemoteState
 from ottla.migrations.commits import with_repeated_offset
-from ottla.retries.core import finished_offsets
-from ottla.storage.real_disk import RealDisk
+from ottla.migrations.data_directory import id_file
+from ottla.migrations.lowest_level import older_nodes_obstacle, with_directory_id
+from ottla.records.record import Record
+from ottla.retries.core import finished_offsets, retry_log_records
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType
+from ottla.testing import TestApp
 
 DIGEST = "0123456789abcdef"
 TOPIC_ID = UUID(int=7)
@@ -91,14 +95,39 @@ def test_other_commits_keep_their_metadata(metadata):
     assert with_repeated_offset(2, metadata) == metadata
 
 
-def test_a_directory_from_before_versions_is_refused_unchanged(tmp_path):
-    (tmp_path / "__cluster_metadata-0").mkdir()
-    (tmp_path / "__cluster_metadata-0" / "folder.id").touch()
-    disk = RealDisk(tmp_path)
-    with pytest.raises(OttlaError, match="run the commit 9205a4b"):
-        find_old_directory(disk)
-    disk.close()
-    assert [path.name for path in tmp_path.rglob("*")] == ["__cluster_metadata-0", "folder.id"]
+@pytest.mark.parametrize(
+    ("files", "chosen"),
+    [([], "directory.id"), (["folder.id"], "folder.id"), (["directory.id", "folder.id"], "directory.id")],
+)
+def test_the_first_id_file_counts_until_a_later_release_has_written_its_own(files, chosen):
+    assert id_file("directory.id", files) == chosen
+
+
+def test_a_node_from_before_versions_counts_as_an_older_one_that_answers():
+    old = {"node_id": 2, "folder": b"id", "cluster_id": "c", "is_new": False, "voters": [1, 2]}
+    answer = msgspec.msgpack.decode(with_directory_id(msgspec.msgpack.encode(old)), type=NodeIntroduction)
+    assert answer.directory_id == b"id"
+    assert "node 2 runs a release before" in older_nodes_obstacle({2: answer})
+
+
+def test_a_parked_record_waits_in_the_retry_log_with_its_own_headers():
+    fields = {
+        "kind": "parked",
+        "claim": 0,
+        "offset": 4,
+        "letter": 2,
+        "attempts": 3,
+        "due_ms": 9,
+        "how": "m",
+        "source": "",
+    }
+    own = (("ottla-parking-kind", b"the producer's"), ("shop", None))
+    copy = Record(1, 5, b"key", b"value", (*((f"ottla-parking-{k}", str(v).encode()) for k, v in fields.items()), *own))
+    mark = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, 0, 4, 2, 3, 9, "m")
+    assert retry_log_records.read(copy.headers) == mark
+    assert retry_log_records.original(copy).headers == own
+    todays = copy._replace(headers=(*mark.headers(), *own))
+    assert (retry_log_records.read(todays.headers), retry_log_records.original(todays).headers) == (mark, own)
 
 
 @pytest.mark.parametrize(
@@ -111,3 +140,28 @@ def test_an_offset_without_a_topic_id_survives_an_open_transaction_unless_its_to
     offsets.replay_pending(5, GroupRecord(key, value))
     tombstones = [record for step in offsets.match_topics(lambda _: topic_id, deleted) for record in step.records]
     assert tombstones == ([] if stays else [GroupRecord(key, None)])
+
+
+@pytest.mark.parametrize("is_early", [True, False])
+def test_a_commit_without_metadata_opens_closed_keys_unless_an_early_release_has_made_it(is_early, monkeypatch):
+    app, handled = App("shop"), []
+
+    @app.listen("orders", retry=Retry(after_exhaustion="follow"))
+    async def handle(value: str) -> None:
+        if value == "bad":
+            raise DeadLetter("no such customer")
+        handled.append(value)
+
+    headers = RetryLogRecord.headers
+    if is_early:
+        monkeypatch.setattr(RetryLogRecord, "headers", lambda mark: headers(mark._replace(group="")))
+    monkeypatch.setattr(finished_offsets, "_prefix", lambda _: "")
+    with TestApp(app) as test:
+        test.send("orders", [("ann", "bad")])
+        test.settle()
+        test.run(app.stop())
+        monkeypatch.undo()
+        test.run(app.serve(test._cluster))
+        test.send("orders", [("ann", "later"), ("bob", "other")])
+        test.advance("1m")
+    assert sorted(handled) == (["other"] if is_early else ["later", "other"])
