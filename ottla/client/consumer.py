@@ -5,7 +5,7 @@ import random
 import re
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import Self, TypeVar, get_args
 
@@ -29,6 +29,8 @@ from ottla.client.security.client_config import BootstrapOrConfig
 T = TypeVar("T")
 
 FOREVER_S = 3600.0
+GROUP_CHECK_S = 0.001
+"""How often a fast loop over the consumer looks for a rebalance or a due commit."""
 LOOK_UP_MAX_WAIT_S = 1.0
 
 
@@ -218,7 +220,8 @@ class Consumer:
         """Leave the group and close the consumer. Buffered records that `poll` has not returned are discarded.
 
         The last poll is not committed while an exception propagates or is handled. If a loop over its records was left
-        early, only those before the loop's last record are committed.
+        early, only those before the loop's last record are committed. The same holds if an exception has ended a loop
+        over the consumer.
 
         Args:
             commit: Whether to commit the positions after the processed records, unless auto commit is disabled.
@@ -515,21 +518,43 @@ class Consumer:
         finally:
             self._polling(False, loop.time())
 
-    async def __aiter__(self) -> AsyncIterator[ConsumerRecord]:
-        """Yield records without end. A record counts as processed when the next one is requested."""
-        loop = asyncio.get_running_loop()
+    def __aiter__(self) -> AsyncIterator[ConsumerRecord]:
+        """Yield records without end. A record counts as processed when the next one is requested, or when `break` or
+        `return` leaves the loop.
+        """
+        return self.last_poll.watch_loop(self._all_records())
+
+    async def _all_records(self) -> AsyncIterator[ConsumerRecord]:
         while True:
-            records = await self.poll(timeout_s=FOREVER_S, max_records=1)
-            while records:
-                yield records[0]
-                self._check_reading()
-                now_s = loop.time()
-                if self._group is not None:
-                    self._polling(False, now_s)
-                    if self._group.due(now_s):
-                        break
-                records = self._reader.take_records(1)
-                self.last_poll.note(records)
+            for record in await self.poll_for_loop():
+                yield record
+
+    async def poll_for_loop(self) -> Iterator[ConsumerRecord]:
+        """Internal: return the records that a loop gets until it must poll again. Any thread may iterate."""
+        while not (polled := await self.poll(timeout_s=FOREVER_S, max_records=1)):
+            pass
+        return self._until_poll_is_due(self._reader.records_from(polled[0]), asyncio.get_running_loop().time)
+
+    def _until_poll_is_due(
+        self, records: Iterable[ConsumerRecord], now: Callable[[], float]
+    ) -> Iterator[ConsumerRecord]:
+        group, note, check_at_s = self._group, self.last_poll.note, 0.0
+        for record in records:
+            note((record,), in_loop=True)
+            yield record
+            if self._leaving:
+                return
+            if group is not None and (now_s := now()) >= check_at_s:
+                group.membership.polled_s, check_at_s = now_s, now_s + GROUP_CHECK_S
+                if group.due(now_s):
+                    return
+
+    def rewind_last_poll(self) -> None:
+        """Internal: return the records of the last poll again, because they may not have reached the program."""
+        for partition, offset in self.last_poll.first_offsets().items():
+            if partition in self._reader.positions:
+                self._reader.seek(partition, offset)
+        self.last_poll.note(())
 
     # Internals.
 

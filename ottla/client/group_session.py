@@ -296,7 +296,7 @@ class GroupSession:
         """Remember that the group has these offsets."""
         for topic_partition, committed in offsets.items():
             self._sent_offsets[topic_partition] = committed.offset
-            self._reader.uncommitted.note_committed(topic_partition, committed.offset)
+            self._reader.note_committed(topic_partition, committed.offset)
 
     @property
     def auto_commits(self) -> bool:

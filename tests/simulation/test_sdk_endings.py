@@ -171,6 +171,49 @@ async def breaks_a_stream(consumer: ottla.Consumer, _: list[Any]) -> None:
             break
 
 
+async def returns_from_a_stream(consumer: ottla.Consumer, _: list[Any]) -> None:
+    consumer.seek(PARTITIONS[0], 2)
+    async for record in consumer:
+        with suppress(DatabaseError):
+            if record.offset == 7:
+                return
+
+
+async def catches_around_a_stream(consumer: ottla.Consumer, records: list[Any]) -> None:
+    with suppress(DatabaseError):
+        await fails_in_a_stream(consumer, records)
+
+
+async def times_out_in_a_stream(consumer: ottla.Consumer, _: list[Any]) -> None:
+    consumer.seek(PARTITIONS[0], 2)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(5.5):
+            async for _record in consumer:
+                await asyncio.sleep(1)
+
+
+async def times_out_after_a_stream(consumer: ottla.Consumer, _: list[Any]) -> None:
+    consumer.seek(PARTITIONS[0], 2)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(5):
+            async for _record in consumer:
+                pass
+
+
+async def steers_a_stream(consumer: ottla.Consumer, _: list[Any]) -> None:
+    consumer.seek(PARTITIONS[0], 2)
+    seen = []
+    with suppress(TimeoutError):
+        async with asyncio.timeout(5):
+            async for record in consumer:
+                seen.append((record.offset, consumer.position(PARTITIONS[0])))
+                if record.offset == 3:
+                    consumer.seek(PARTITIONS[0], 6)
+                elif record.offset == 7:
+                    consumer.pause(PARTITIONS[0])
+    assert seen == [(2, 3), (3, 4), (6, 7), (7, 8)]
+
+
 async def breaks_by_partition(consumer: ottla.Consumer, _: list[Any]) -> None:
     consumer.seek(PARTITIONS[0], 4)
     for _pair in await consumer.poll_partitions(5):
@@ -209,6 +252,11 @@ async def committed_after(program: Any, cluster: Cluster) -> int:
         (fails_and_unsubscribes, 2),
         (fails_in_a_stream, 7),
         (breaks_a_stream, 8),
+        (returns_from_a_stream, 8),
+        (catches_around_a_stream, 7),
+        (times_out_in_a_stream, 7),
+        (times_out_after_a_stream, 10),
+        (steers_a_stream, 8),
         (breaks_by_partition, 4),
     ],
 )

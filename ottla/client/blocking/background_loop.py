@@ -49,7 +49,7 @@ class BackgroundLoop:
         future = asyncio.run_coroutine_threadsafe(work, loop)
         try:
             return future.result()
-        except KeyboardInterrupt:
+        except BaseException:
             future.cancel()
             raise
 

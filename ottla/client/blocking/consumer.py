@@ -3,13 +3,15 @@
 import random
 import sys
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from types import TracebackType
 from typing import Self
 
 from ottla.client.blocking.background_loop import background, call_in_loop
 from ottla.client.blocking.method import blocking
 from ottla.client.consumer import Consumer as AsyncConsumer
-from ottla.client.fetching.partition_reader import Reset, Start
+from ottla.client.errors import ClientError
+from ottla.client.fetching.partition_reader import PartitionRecords, Reset, Start
 from ottla.client.group_session import GroupSession
 from ottla.client.offsets import IsolationLevel
 from ottla.client.records import ConsumerRecord, TopicPartition
@@ -147,17 +149,37 @@ class Consumer:
 
     offsets = blocking(AsyncConsumer.offsets)
 
-    poll = blocking(AsyncConsumer.poll)
-    poll_partitions = blocking(AsyncConsumer.poll_partitions)
+    def poll(self, timeout_s: float = 1.0, max_records: int = 500) -> list[ConsumerRecord]:
+        """Return records as soon as there are any; see `ottla.Consumer.poll`."""
+        with self._receiving():
+            return background.run_blocking(self._client.poll(timeout_s, max_records))
+
+    def poll_partitions(self, timeout_s: float = 1.0, max_records: int = 500) -> list[PartitionRecords]:
+        """Do the same as `poll`, but group the records by partition, which takes less processor time."""
+        with self._receiving():
+            return background.run_blocking(self._client.poll_partitions(timeout_s, max_records))
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
-        """Iterate over records without end. With a group, a record counts as consumed when the next one is
-        requested.
+        """Yield records without end. A record counts as processed when the next one is requested, or when `break` or
+        `return` leaves the loop.
         """
-        batch = 500 if not self._client.in_group else 1
+        return self._client.last_poll.watch_loop(self._all_records())
+
+    def _all_records(self) -> Iterator[ConsumerRecord]:
         while True:
-            # A plain copy: as in `async for`, a `break` leaves the loop after its record.
-            yield from self.poll(timeout_s=3600, max_records=batch)[:]
+            with self._receiving():
+                yield from background.run_blocking(self._client.poll_for_loop())
+
+    @contextmanager
+    def _receiving(self) -> Iterator[None]:
+        """Lose no records if Ctrl-C or a signal handler raises after they were taken, before the program has them."""
+        try:
+            yield
+        except (GeneratorExit, ClientError):
+            raise
+        except BaseException:
+            background.call(self._client.rewind_last_poll)
+            raise
 
     def close(self, *, commit: bool = True) -> None:
         """Leave the group, and close. It commits the same records as `ottla.Consumer.stop`.

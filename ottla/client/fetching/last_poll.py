@@ -3,14 +3,25 @@
 A poll counts the records of the one before as processed. At the end there is no further poll, so two signs are used: a
 loop over the records that was left early, and an exception on its way through the program. Both can only make the
 group read records again.
+
+A loop over the consumer itself never finishes. The program means to end it with `break` or `return`, after its record.
+An exception leaves that record unprocessed, and is often caught before the consumer closes. Python tells an iterator
+nothing about the difference, but the instruction that drops the iterator shows it. Where that is not recognized, the
+record is read again.
 """
 
-from collections.abc import Iterator, Sequence
+import dis
+import inspect
+import weakref
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from ottla.client.records import ConsumerRecord, TopicPartition
 
 T = TypeVar("T")
+
+_LEAVES_LOOP = ("POP_TOP", "POP_ITER")
+"""The instructions with which `break` and `return` drop an iterator."""
 
 
 class PolledList(list[T]):
@@ -32,18 +43,21 @@ class PolledList(list[T]):
 
 
 class LastPoll:
-    """The latest result of `poll` or `poll_partitions`, or the latest record of an iteration over the consumer."""
+    """The latest result of `poll` or `poll_partitions`, or the latest record of a loop over the consumer."""
 
     def __init__(self) -> None:
         self._returned: Sequence[Any] = ()
         self._handed_out: PolledList[Any] | None = None
-        """The program's copy, which it may sort or empty."""
+        """The program's copy, which it may sort or empty. A loop over the consumer has none."""
+        self._is_in_loop = False
+        """Whether a loop over the consumer has got the record, and has not been left on purpose."""
+        self._loop: weakref.ref[Any] | None = None
         self._sought: set[TopicPartition] = set()
         self._has_failed = False
 
-    def note(self, returned: Sequence[Any]) -> None:
+    def note(self, returned: Sequence[Any], *, in_loop: bool = False) -> None:
         """Count all earlier records as processed."""
-        self._returned, self._handed_out, self._has_failed = returned, None, False
+        self._returned, self._handed_out, self._is_in_loop, self._has_failed = returned, None, in_loop, False
         self._sought.clear()
 
     def hand_out(self, returned: Sequence[T]) -> list[T]:
@@ -51,6 +65,16 @@ class LastPoll:
         self.note(returned)
         self._handed_out = handed_out = PolledList(returned)
         return handed_out
+
+    def watch_loop(self, iterator: T) -> T:
+        """Return the iterator of a loop over the consumer, and notice how the program leaves that loop."""
+        self._loop = weakref.ref(iterator, self._note_end_of_loop)
+        return iterator
+
+    def _note_end_of_loop(self, _: object) -> None:
+        here = inspect.currentframe()
+        if here is not None and (program := here.f_back) is not None:
+            self._is_in_loop &= dis.opname[program.f_code.co_code[program.f_lasti]] not in _LEAVES_LOOP
 
     def note_leaving(self, error: BaseException | None, outer_error: BaseException | None) -> None:
         """Note the exception with which the program leaves its group, if any. One that it was handling already when it
@@ -64,16 +88,22 @@ class LastPoll:
 
     def unprocessed_offsets(self) -> dict[TopicPartition, int]:
         """Return the first offset that may not be processed, for the partitions that have one."""
-        items = self._returned
-        if not self._has_failed:
-            if self._handed_out is None or self._handed_out.unfinished_at is None:
-                return {}
-            items = self._handed_out[self._handed_out.unfinished_at :]
+        if self._has_failed or self._is_in_loop:
+            return self.first_offsets()
+        if self._handed_out is None or self._handed_out.unfinished_at is None:
+            return {}
         # The program may have put other things into its list.
-        known, offsets = set(map(id, items)), dict[TopicPartition, int]()
-        for item in self._returned:
-            if id(item) in known:
-                offsets.setdefault(*_first_position(item))
+        left = set(map(id, self._handed_out[self._handed_out.unfinished_at :]))
+        return self._first_offsets(item for item in self._returned if id(item) in left)
+
+    def first_offsets(self) -> dict[TopicPartition, int]:
+        """Return where the records begin in each partition."""
+        return self._first_offsets(self._returned)
+
+    def _first_offsets(self, items: Iterable[Any]) -> dict[TopicPartition, int]:
+        offsets: dict[TopicPartition, int] = {}
+        for item in items:
+            offsets.setdefault(*_first_position(item))
         return {partition: offset for partition, offset in offsets.items() if partition not in self._sought}
 
 

@@ -3,16 +3,14 @@
 import asyncio
 import logging
 import random
+import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import chain
 from typing import Literal
 
 import grpc.aio
-import msgspec
 
 from ottla.client.background import Background
-from ottla.client.claim_checks.claim_check import has_claim_check
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import (
@@ -25,6 +23,7 @@ from ottla.client.errors import (
     NoOffsetError,
     UnreadableRecordsError,
 )
+from ottla.client.fetching.chunk import Chunk, ReadPosition
 from ottla.client.fetching.fetch_link import FetchLink
 from ottla.client.fetching.uncommitted_records import UncommittedRecords
 from ottla.client.fetching.value_download import ValueDownload
@@ -34,7 +33,7 @@ from ottla.common.wording import counted
 from ottla.errors import ErrorCode
 from ottla.records.placeholders import decode_with_placeholders
 from ottla.records.record import Record
-from ottla.records.stream import UnreadableBatchError, decode_batches
+from ottla.records.stream import decode_batches
 from ottla.retries.outage import Outage
 from ottla.v1 import log_pb2 as pb
 
@@ -54,42 +53,8 @@ Committed = Callable[[Collection[TopicPartition]], Awaitable[Mapping[TopicPartit
 
 PartitionRecords = tuple[TopicPartition, Sequence[Record]]
 
-
-class ReadPosition(msgspec.Struct):
-    """The consumer's position in a partition, and its subscription at the leader."""
-
-    next_offset: int
-    """The next record to return; -1 while it must be looked up."""
-    spec: OffsetSpec | None = None
-    """What to look up at the leader."""
-    committed: bool = False
-    """Whether to look up the group's committed offset first."""
-    link: FetchLink | None = None
-    subscription_id: int = 0
-    """The present subscription. Data of earlier ones may still arrive, and begin at another offset."""
-    end_offset: int = -1
-    """The end of the log, for the isolation level."""
-    paused: bool = False
-    refused_offset: int = -1
-    """The offset that was outside the log, until the lookup has found where to continue."""
-
-    def end_subscription(self) -> None:
-        """Accept no more data until there is a new subscription."""
-        self.link, self.subscription_id = None, 0
-
-
-class _Chunk(msgspec.Struct):
-    """Received batches that were not returned yet."""
-
-    topic_partition: TopicPartition
-    link: FetchLink
-    subscription_id: int
-    size: int
-    records: Iterator[Record]
-    next_offset: int
-    """The offset after the batches, including markers and aborted records."""
-    decoded: tuple[Record, ...] = ()
-    """The next record, if it was taken from `records` to see whether there is one."""
+_new = tuple.__new__
+"""Makes a named tuple in a third of the time."""
 
 
 class PartitionReader:
@@ -122,7 +87,9 @@ class PartitionReader:
         self.returns_placeholders = False
         self.uncommitted = UncommittedRecords()
         self._links: dict[int, FetchLink] = {}
-        self._chunks: deque[_Chunk] = deque()
+        self._chunks: deque[Chunk] = deque()
+        self._taking = threading.Lock()
+        """Guards the chunks and `uncommitted`, because the blocking consumer iterates in the program's thread."""
         self._subscriptions = 0
         self._storage_outage = Outage("records cannot be read")
         self._needs_subscription = asyncio.Event()
@@ -193,63 +160,81 @@ class PartitionReader:
         for (topic, partition), records in self.take_partitions(max_records):
             view = self._view.topics.get(topic)
             topic_id = "" if view is None else view.topic_id
-            consumer_records += [ConsumerRecord(topic, partition, *record, topic_id) for record in records]
+            consumer_records += [_new(ConsumerRecord, (topic, partition, *record, topic_id)) for record in records]
         return consumer_records
+
+    def records_from(self, first: ConsumerRecord) -> Iterator[ConsumerRecord]:
+        """Yield a record that was just taken. Then take its successors one by one, as long as that needs nothing from
+        the event loop. Any thread may iterate.
+        """
+        yield first
+        topic, partition, topic_id = first.topic, first.partition, first.topic_id
+        with self._taking:
+            if not self._chunks or (chunk := self._chunks[0]).topic_partition != (topic, partition):
+                return
+        position = self.positions.get(chunk.topic_partition)
+        while position is not None and position.subscription_id == chunk.subscription_id and not position.paused:
+            with self._taking:
+                records = self._take(chunk, position, 1)
+            if not records:
+                return
+            yield _new(ConsumerRecord, (topic, partition, *records[0], topic_id))
 
     def take_partitions(self, max_records: int) -> list[PartitionRecords]:
         """Return received records, in order within each partition. A partition may occur several times."""
         by_partition: list[PartitionRecords] = []
         left = max_records
         self.uncommitted.is_rewound = False
-        paused: list[_Chunk] = []
-        while self._chunks and left > 0:
-            chunk = self._chunks[0]
-            position = self.positions.get(chunk.topic_partition)
-            if position is None or position.subscription_id != chunk.subscription_id:
+        paused: list[Chunk] = []
+        with self._taking:
+            while self._chunks and left > 0:
+                chunk = self._chunks[0]
+                position = self.positions.get(chunk.topic_partition)
+                if position is None or position.subscription_id != chunk.subscription_id:
+                    self._consumed(self._chunks.popleft())
+                    continue
+                if position.paused:
+                    paused.append(self._chunks.popleft())
+                    continue
+                if records := self._take_with_values(chunk, position, left):
+                    left -= len(records)
+                    by_partition.append((chunk.topic_partition, records))
+                if position.subscription_id != chunk.subscription_id:
+                    continue
+                if chunk.decoded:
+                    # There are enough records, or the next one waits for its value.
+                    break
+                if (damage := chunk.damage) is not None:
+                    offsets = range(damage.first_offset, damage.next_offset)
+                    self._unreadable(chunk.topic_partition, position, offsets, damage)
                 self._consumed(self._chunks.popleft())
-                continue
-            if position.paused:
-                paused.append(self._chunks.popleft())
-                continue
-            if records := self._take_from_chunk(chunk, position, left):
-                left -= len(records)
-                self.uncommitted.note_returned(chunk.topic_partition, records[0].offset, records[-1].offset)
-                by_partition.append((chunk.topic_partition, records))
-            if self._chunks and self._chunks[0] is chunk:
-                # There are enough records, or the next one waits for its value.
-                break
-        if paused:
-            self._keep_paused(paused)
+            if paused:
+                self._keep_paused(paused)
         return by_partition
 
-    def _take_from_chunk(self, chunk: _Chunk, position: ReadPosition, max_records: int) -> list[Record]:
-        """Return records of the first chunk. With its last record, the position moves to the end of the chunk."""
-        records: list[Record] = []
-        try:
-            for record in chain(chunk.decoded, chunk.records):
-                if len(records) == max_records:
-                    chunk.decoded = (record,)
-                    position.next_offset = records[-1].offset + 1
-                    return records
-                if record.offset < position.next_offset:
-                    continue
-                if record.headers and has_claim_check(record):
-                    resolved = self._with_value(chunk.topic_partition.topic, record)
-                    if resolved is None:
-                        chunk.decoded, position.next_offset = (record,), record.offset
-                        return records
-                    record = resolved
-                records.append(record)
-        except ClaimCheckError as error:
-            position.next_offset = record.offset
-            self._unreadable(chunk.topic_partition, position, range(record.offset, record.offset + 1), error)
-        except UnreadableBatchError as error:
-            if records:
-                position.next_offset = records[-1].offset + 1
-            self._unreadable(chunk.topic_partition, position, range(error.first_offset, error.next_offset), error)
-        else:
-            position.next_offset = max(position.next_offset, chunk.next_offset)
-        self._consumed(self._chunks.popleft())
+    def note_committed(self, topic_partition: TopicPartition, offset: int) -> None:
+        """Remember that the group has this offset."""
+        with self._taking:
+            self.uncommitted.note_committed(topic_partition, offset)
+
+    def _take(self, chunk: Chunk, position: ReadPosition, max_records: int) -> list[Record]:
+        if records := chunk.take(position, max_records):
+            self.uncommitted.note_returned(chunk.topic_partition, records[0].offset, records[-1].offset)
+        return records
+
+    def _take_with_values(self, chunk: Chunk, position: ReadPosition, max_records: int) -> list[Record]:
+        records = self._take(chunk, position, max_records)
+        while chunk.decoded and len(records) < max_records:
+            offset = position.next_offset = chunk.decoded[0].offset
+            try:
+                resolved = self._with_value(chunk.topic_partition.topic, chunk.decoded[0])
+            except ClaimCheckError as error:
+                self._unreadable(chunk.topic_partition, position, range(offset, offset + 1), error)
+                break
+            if resolved is None:
+                break
+            chunk.decoded, chunk.resolved_offset = (resolved,), offset
+            records += self._take(chunk, position, max_records - len(records))
         return records
 
     def _with_value(self, topic: str, record: Record) -> Record | None:
@@ -262,7 +247,7 @@ class PartitionReader:
         self.last_error = result
         return None
 
-    def _keep_paused(self, chunks: Sequence[_Chunk]) -> None:
+    def _keep_paused(self, chunks: Sequence[Chunk]) -> None:
         """Queue the chunks of paused partitions again, so that a short pause does not fetch them twice (KAFKA-7548).
 
         The partitions of a broker share one buffer. If one of them waits for records, the paused ones are dropped.
@@ -364,7 +349,7 @@ class PartitionReader:
             return ReadPosition(-1, committed=True)
         return ReadPosition(-1, OffsetSpec(start))
 
-    def _consumed(self, chunk: _Chunk) -> None:
+    def _consumed(self, chunk: Chunk) -> None:
         chunk.link.give_back(chunk.size)
 
     def _fetched(self, link: FetchLink, update: pb.PartitionFetched, size: int) -> None:
@@ -385,9 +370,7 @@ class PartitionReader:
                 )
             else:
                 records = decode_batches(update.batches)
-            self._chunks.append(
-                _Chunk(topic_partition, link, update.subscription_id, size, records, update.next_offset)
-            )
+            self._chunks.append(Chunk(topic_partition, link, update.subscription_id, size, records, update.next_offset))
             self.arrived.set()
 
     def _failed(self, topic_partition: TopicPartition, position: ReadPosition, error: BrokerError) -> None:

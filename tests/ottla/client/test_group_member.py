@@ -47,6 +47,7 @@ class Coordinator:
         self.arrived = asyncio.Event()
         self.positions: dict[TopicPartition, Any] = {}
         self.uncommitted = UncommittedRecords()
+        self.note_committed = self.uncommitted.note_committed
         stand_in: Any = self
         self.member = GroupMembership(SETTINGS, stand_in, random.Random(1), self.arrived.set)
         self.member.polling = True

@@ -72,6 +72,7 @@ class Program:
         self.coordinator.may_answer.set()
         self.positions = {TopicPartition(topic, 0): SimpleNamespace(next_offset=10) for topic in ("a", "b")}
         self.uncommitted = UncommittedRecords()
+        self.note_committed = self.uncommitted.note_committed
         self.spawned: list[Coroutine[Any, Any, None]] = []
         membership: Any = SimpleNamespace(
             take_refusal=lambda: None, state=None, settings=SimpleNamespace(instance_id=None)

@@ -1,8 +1,13 @@
 """Programs that end without closing their clients, or leave a loop early, lose no records."""
 
+import asyncio
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
+from itertools import chain, takewhile
+from unittest.mock import Mock
 
 import pytest
 
@@ -56,25 +61,79 @@ def test_records_are_sent_or_counted_when_a_program_ends(ottla_cluster: Cluster,
         assert (count, "ottla:" in done.stderr) == (200, False)
 
 
-@pytest.mark.parametrize(("way", "offset"), [("break", 1), ("exception", 0), ("stream", 2), ("finished", 3)])
-def test_a_blocking_consumer_commits_only_what_was_processed(ottla_cluster: Cluster, way: str, offset: int) -> None:
-    topic = ottla_cluster.topic(partitions=1)
-    with sync.Producer(ottla_cluster.grpc, transactional_id=topic) as producer, producer.transaction() as tx:
+def three_orders(cluster: Cluster) -> tuple[str, sync.Consumer]:
+    topic = cluster.topic(partitions=1)
+    with sync.Producer(cluster.grpc, transactional_id=topic) as producer, producer.transaction() as tx:
         for _ in range(3):
             tx.send(topic, b"order")
-    consumer = sync.Consumer(ottla_cluster.grpc, group_id=topic, auto_commit_interval_ms=10**6)
+    consumer = sync.Consumer(cluster.grpc, group_id=topic, auto_commit_interval_ms=10**6)
+    consumer.assign([(topic, 0)])
+    return topic, consumer
+
+
+def committed_orders(cluster: Cluster, topic: str) -> int:
+    with sync.Consumer(cluster.grpc, group_id=topic) as later:
+        (committed,) = later.committed([(topic, 0)]).values()
+    return min(committed.offset, 3)
+
+
+@pytest.mark.parametrize(
+    ("is_stream", "way", "offset"),
+    [
+        (False, "finished", 3),
+        (False, "break", 1),
+        (False, "caught", 1),
+        (False, "propagating", 0),
+        (True, "break", 2),
+        (True, "caught", 1),
+        (True, "propagating", 1),
+    ],
+)
+def test_a_blocking_consumer_commits_only_what_was_processed(ottla_cluster, is_stream, way, offset):
+    topic, consumer = three_orders(ottla_cluster)
     with suppress(ConnectionError):
         try:
-            consumer.assign([(topic, 0)])
-            for record in consumer if way == "stream" else consumer.poll(LIMIT_S):
-                if way == "exception":
-                    raise ConnectionError
-                if way != "finished" and record.offset == 1:
+            for record in consumer if is_stream else consumer.poll(LIMIT_S):
+                if record.offset == 1 and way == "break":
                     break
+                if record.offset == 1 and way != "finished":
+                    raise ConnectionError
+        except ConnectionError:
+            if way == "propagating":
+                raise
         finally:
             consumer.close()
-    with sync.Consumer(ottla_cluster.grpc, group_id=topic) as later:
-        later.assign([(topic, 0)])
-        (committed,) = later.committed([(topic, 0)]).values()
-    assert committed is not None
-    assert min(committed.offset, 3) == offset
+    assert committed_orders(ottla_cluster, topic) == offset
+
+
+@pytest.mark.parametrize("receive", [lambda consumer: consumer.poll(LIMIT_S), lambda consumer: next(iter(consumer))])
+def test_ctrl_c_loses_no_records_between_the_threads(ottla_cluster, monkeypatch, receive):
+    topic, consumer = three_orders(ottla_cluster)
+
+    def interrupt_once(future):
+        monkeypatch.undo()
+        assert future.result()
+        raise KeyboardInterrupt
+
+    run = asyncio.run_coroutine_threadsafe
+
+    def interrupted(work, loop):
+        future = run(work, loop)
+        return Mock(result=partial(interrupt_once, future))
+
+    monkeypatch.setattr(asyncio, "run_coroutine_threadsafe", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        receive(consumer)
+    consumer.close()
+    assert committed_orders(ottla_cluster, topic) == 0
+
+
+def test_threads_that_share_a_blocking_consumer_get_each_record_once(ottla_cluster):
+    topic, count, threads = ottla_cluster.topic(partitions=1), 20_000, 3
+    with sync.Producer(ottla_cluster.grpc) as producer:
+        for number in range(count + threads):
+            producer.send(topic, b"%d" % number)
+    with sync.Consumer(ottla_cluster.grpc, group_id=topic) as consumer, ThreadPoolExecutor(threads) as pool:
+        consumer.assign([(topic, 0)])
+        offsets = pool.map(lambda _: list(takewhile(count.__gt__, (r.offset for r in consumer))), range(threads))
+        assert sorted(chain.from_iterable(offsets)) == list(range(count))
