@@ -27,6 +27,8 @@ class Update:
     """Whether a record of its key has arrived since the function was called."""
     may_be_stored: bool = False
     """Whether an attempt is, or may still be, in the log."""
+    goes_alone: bool = False
+    """Whether it has been refused, and so shares no further request."""
     last_error: str = ""
 
 

@@ -9,6 +9,8 @@ What follows depends on the answer:
   has seen that nobody has written the key, the request is repeated with the new cursor. Otherwise the outcome is
   unknown. So is it after ABORTED for the new cursor, which says nothing about the attempts with the old one.
 
+Concurrent updates share a request. If that is refused, the reason may be another key, so each tries again alone.
+
 The function must never be called again while an attempt is in doubt, because both results could be stored. That the
 table lacks the attempt's record proves nothing: compaction may have removed it.
 
@@ -18,17 +20,13 @@ refused while the key has a value anywhere else.
 
 import asyncio
 import inspect
-import uuid
 from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from contextlib import asynccontextmanager, suppress
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 from weakref import WeakValueDictionary
 
-import grpc.aio
-
 from ottla.client.background import Background
-from ottla.client.channels import call_timeout_s
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import (
     ClientError,
@@ -42,20 +40,18 @@ from ottla.client.forks import process
 from ottla.client.randomness import new_random
 from ottla.client.records import TopicPartition, no_bytes
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.client.table.conditional_write import ConditionalWrite
 from ottla.client.table.holds import describe_hold
-from ottla.client.table.reader import OUT_OF_RANGE, RETRY_S, TableReader, error_of_call
+from ottla.client.table.reader import OUT_OF_RANGE, TableReader
 from ottla.client.table.state import TableState, Update, misplaced_key
-from ottla.common.concurrency import cancelled_by_us
 from ottla.errors import ErrorCode
 from ottla.records.key_partition import partition_for_key
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
-from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 
-ATTEMPT_TIMEOUT_S = 3.0
 RECORD_WAIT_S = 0.25
 """How long an update waits for a record before it refreshes. An aborted or compacted record never arrives."""
-MAX_CONCURRENT_UPDATES = 256
+MAX_CONCURRENT_UPDATES = 512
 """Further updates wait. Each response of Read wakes all those in progress, and their cursors age in a queue."""
 
 UpdateFunction = Callable[[bytes | None], bytes | None]
@@ -88,7 +84,10 @@ class Table(Mapping[bytes, bytes]):
         self._reader = TableReader(self._view, topic, self._rng, allow_expiry=allow_expiry)
         self._background = Background(f"table {topic}", self._reader.end)
         self._locks = WeakValueDictionary[bytes, asyncio.Lock]()
-        self._slots = asyncio.Semaphore(MAX_CONCURRENT_UPDATES)
+        self._latest_writes = WeakValueDictionary[int, ConditionalWrite]()
+        """By partition."""
+        self._slots: dict[int, asyncio.Semaphore] = {}
+        """By partition, so that the updates that follow those of one request share a request, too."""
         self._is_started = False
 
     async def start(self) -> Self:
@@ -197,7 +196,7 @@ class Table(Mapping[bytes, bytes]):
         lock, update = self._locks.setdefault(_checked_key(key), asyncio.Lock()), Update()
         try:
             limit = self._time_limit(DeliveryTimeoutError, f"has not updated the key {key!r:.60}", update)
-            async with limit, lock, self._slots:
+            async with limit, lock, self._slots_of(key):
                 return await self._update(key, function, update)
         except Exception as error:
             if not update.may_be_stored:
@@ -206,6 +205,11 @@ class Table(Mapping[bytes, bytes]):
                 f"the update of the key {key!r:.60} in {self._topic} may or may not be stored, now or later, so "
                 f"repeating it may apply it twice: {error}"
             ) from error
+
+    def _slots_of(self, key: bytes) -> asyncio.Semaphore:
+        count = self._partition_count(self._reader.state)
+        slots = asyncio.Semaphore(max(MAX_CONCURRENT_UPDATES // count, 1))
+        return self._slots.setdefault(partition_for_key(key, count), slots)
 
     def _check_usable(self) -> None:
         process.check()
@@ -287,60 +291,49 @@ class Table(Mapping[bytes, bytes]):
 
     async def _store(self, record: Record, state: TableState, update: Update) -> bool:
         """Return True once the table shows the record, or False if certainly no attempt is or will be stored."""
-        request_id = str(uuid.UUID(int=self._rng.getrandbits(128), version=4))
-        publish = pb.PublishRequest(topic=self._topic, records=[record], request_id=request_id)
-        if state.original_partitions:
-            publish.partition = partition_for_key(record.key, state.original_partitions)
-        request, is_renewed = pb.PublishConditionalRequest(publish=publish, cursor=state.cursor), False
+        write, is_renewed = self._write_for(record, state, update), False
         while True:
-            was_in_doubt, update.may_be_stored = update.may_be_stored, True
+            update.may_be_stored = True
             try:
-                published = await self._attempt(request)
+                published = await write.store(record, update)
                 break
             except ClientError as error:
-                update.last_error = str(error)
-                if error.retriable:
-                    await asyncio.sleep(RETRY_S * self._rng.uniform(0.5, 1.5))
+                is_conflict = error.code is ErrorCode.KEY_CONFLICT
+                update.may_be_stored = is_renewed or (write.is_in_doubt and not is_conflict)
+                if error.code in (ErrorCode.CURSOR_TOO_OLD, *OUT_OF_RANGE):
+                    await self._reader.refresh()
+                    if not update.may_be_stored:
+                        return False
+                    if update.has_record or self._reader.state is not state:
+                        raise
+                    request_id = "" if write.is_shared else write.request.publish.request_id
+                    write, is_renewed = self._new_write(record, state, request_id), True
                     continue
-                if error.code is ErrorCode.KEY_CONFLICT and not is_renewed:
-                    update.may_be_stored = False
+                if update.may_be_stored or not (is_conflict or write.is_shared):
+                    raise
+                update.goes_alone = True
+                if not write.is_shared:
                     await self._wait_for_record(lambda: update.has_record)
-                    return False
-                update.may_be_stored = was_in_doubt
-                if error.code not in (ErrorCode.CURSOR_TOO_OLD, *OUT_OF_RANGE):
-                    raise
-                await self._reader.refresh()
-                if not was_in_doubt:
-                    return False
-                if update.has_record or self._reader.state is not state:
-                    raise
-                request.cursor, is_renewed = state.cursor, True
+                return False
         await self._wait_for_record(lambda: state.last_offsets.get(published.partition, -1) >= published.offset)
         if self._reader.state is not state:
             await self._reader.refresh()
         return True
 
-    async def _attempt(self, request: pb.PublishConditionalRequest) -> pb.PublishedRecord:
-        """Send a request once. Raises ClientError, which is `retriable` if the request may be stored."""
-        self._reader.check()
-        address = self._view.choose_address(self._rng)
+    def _write_for(self, record: Record, state: TableState, update: Update) -> ConditionalWrite:
+        if update.goes_alone or not state.original_partitions:
+            return self._new_write(record, state)
+        partition = partition_for_key(record.key, state.original_partitions)
+        write = self._latest_writes.get(partition)
+        if write is None or write.request.cursor != state.cursor or not write.has_room_for(record):
+            write = self._latest_writes[partition] = self._new_write(record, state)
+        return write
 
-        async def publish(channel: grpc.aio.Channel) -> Any:
-            stub: Any = MessagingServiceStub(channel)
-            return await stub.PublishConditional(request, timeout=call_timeout_s(ATTEMPT_TIMEOUT_S))
-
-        try:
-            published: pb.PublishedRecord = (await self._view.call_node(address, publish)).published.records[0]
-        except grpc.aio.AioRpcError as cause:
-            error = error_of_call(address, cause)
-            if error.retriable:
-                self._view.note_failure(address)
-            raise error from None
-        except asyncio.CancelledError:
-            if cancelled_by_us():
-                raise
-            raise NoBrokerError(f"the connection to {address} was closed") from None
-        return published
+    def _new_write(self, record: Record, state: TableState, request_id: str = "") -> ConditionalWrite:
+        publish = pb.PublishRequest(topic=self._topic, request_id=request_id)
+        if state.original_partitions:
+            publish.partition = partition_for_key(record.key, state.original_partitions)
+        return ConditionalWrite(self._view, self._reader, self._rng, publish, state.cursor)
 
     async def _wait_for_record(self, has_arrived: Callable[[], bool]) -> None:
         """Wait until the table has passed a committed record."""

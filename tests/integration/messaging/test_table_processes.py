@@ -16,10 +16,11 @@ pytestmark = pytest.mark.level("nightly")
 PROGRAM = """
 import asyncio, collections, json, random, sys, ottla
 
-attempt, outcomes = ottla.Table._attempt, collections.Counter()
+from ottla.client.table.conditional_write import ConditionalWrite
+attempt, outcomes = ConditionalWrite._attempt, collections.Counter()
 
-async def lose_some_answers(table, request):
-    published = await attempt(table, request)
+async def lose_some_answers(write):
+    published = await attempt(write)
     if random.random() < 0.02:
         outcomes["lost answers"] += 1
         raise ottla.NoBrokerError("the answer was lost")
@@ -40,7 +41,7 @@ async def main():
         await asyncio.gather(count(table, stop), count(table, stop))
     print(json.dumps(outcomes))
 
-ottla.Table._attempt = lose_some_answers
+ConditionalWrite._attempt = lose_some_answers
 asyncio.run(main())
 """
 

@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 import ottla
+from ottla.client.table.conditional_write import ConditionalWrite
 from ottla.client.table.reader import TableReader
 from ottla.client.table.state import TableState
 from ottla.cluster.security.caller import THIS_BROKER
@@ -76,15 +77,15 @@ async def write(cluster: Cluster, value: str | None, key: bytes = KEY) -> None:
 def attempts(*steps: Callable[[Send], Awaitable[pb.PublishedRecord]]) -> Iterator[list[pb.PublishConditionalRequest]]:
     """Let a function make each of the next attempts. Yields the requests of all attempts."""
     requests: list[pb.PublishConditionalRequest] = []
-    attempt, remaining = ottla.Table._attempt, list(steps)
+    attempt, remaining = ConditionalWrite._attempt, list(steps)
 
-    async def intercept(table: ottla.Table, request: pb.PublishConditionalRequest) -> pb.PublishedRecord:
-        requests.append(pb.PublishConditionalRequest.FromString(request.SerializeToString()))
+    async def intercept(write: ConditionalWrite) -> pb.PublishedRecord:
+        requests.append(pb.PublishConditionalRequest.FromString(write.request.SerializeToString()))
         if not remaining:
-            return await attempt(table, request)
-        return await remaining.pop(0)(lambda: attempt(table, request))
+            return await attempt(write)
+        return await remaining.pop(0)(lambda: attempt(write))
 
-    with patch.object(ottla.Table, "_attempt", intercept):
+    with patch.object(ConditionalWrite, "_attempt", intercept):
         yield requests
 
 
@@ -465,3 +466,49 @@ async def test_mistakes_are_refused() -> None:
         for topic, reason in ((TOPIC, "could miss that a key was deleted"), ("wide", "reads at most 200")):
             with pytest.raises(ottla.ClientError, match=reason):
                 await ottla.Table(topic, addresses(cluster)).start()
+
+
+KEYS = [key for number in range(40) if partition_for_key(key := b"%d" % number, 2) == 0]
+
+
+async def deliver_and_lose(send):
+    await send()
+    raise LOST
+
+
+@pytest.mark.parametrize("steps", [(), (deliver_and_lose,), (fail(LOST), fail(TOO_OLD))])
+async def test_concurrent_updates_share_a_request_and_are_each_applied_once(steps):
+    async with opened() as (_, table):
+        with attempts(*steps) as requests:
+            assert set(await asyncio.gather(*(table.update(key, Increment()) for key in KEYS))) == {b"1"}
+        assert [record.key for record in requests[0].publish.records] == KEYS
+        assert dict(table) == dict.fromkeys(KEYS, b"1")
+
+
+async def test_the_conflict_or_the_size_of_one_key_fails_no_other_update():
+    async with opened({"max.message.bytes": "10000"}) as (cluster, table):
+
+        async def after_a_rival(send):
+            await write(cluster, "5", KEYS[0])
+            return await send()
+
+        with attempts(after_a_rival):
+            await asyncio.gather(*(table.update(key, Increment()) for key in KEYS))
+        assert dict(table) == dict.fromkeys(KEYS, b"1") | {KEYS[0]: b"6"}
+        large, small = table.update(KEYS[0], lambda _: bytes(20_000)), table.update(KEYS[1], Increment())
+        refusal, value = await asyncio.gather(large, small, return_exceptions=True)
+        assert (type(refusal), value) == (ottla.BrokerError, b"2")
+
+
+async def test_another_update_takes_over_the_request_of_a_cancelled_one():
+    async with opened() as (_, table), asyncio.TaskGroup() as tasks:
+
+        async def cancel_after_sending(send):
+            await send()
+            first.cancel()
+            await asyncio.Event().wait()
+
+        with attempts(cancel_after_sending) as requests:
+            first, second = (tasks.create_task(table.update(key, Increment())) for key in KEYS[:2])
+            assert await second == b"1"
+        assert requests == 2 * requests[:1]
