@@ -1,6 +1,7 @@
 """`ottla users`: creates, lists and deletes users with passwords, and changes their passwords."""
 
 import os
+import re
 import secrets
 import sys
 from pathlib import Path
@@ -8,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
-from ottla.certificates.secret_files import write_private
+from ottla.certificates.secret_files import keep_out_of_git, write_private
 from ottla.cli import common
 from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
@@ -192,6 +193,7 @@ def _client_config(
 def _report(name: str, done: str, generated: str | None, config: _ConfigFile | None, *, json: bool) -> None:
     if config is not None:
         write_private(config.path, config.text.reveal())
+        keep_out_of_git(config.path.parent, [re.sub(r"[][*?\\ ]", r"\\\g<0>", config.path.name)])
         common.report(json, {"name": name, "client_config": str(config.path)}, done, f"wrote {config.path}")
     elif generated is None:
         common.report(json, {"name": name}, done)
