@@ -36,6 +36,7 @@ def test_every_command_does_what_the_page_says(
     run = Operator(ottla)
     _a_cluster_on_this_machine(run, cluster, tmp_path)
     _moving_and_settings(run, cluster)
+    _retention(run)
     _a_slow_move(run, cluster, tmp_path)
     _dead_letters(run, cluster)
     _an_unclean_election(run, cluster)
@@ -106,6 +107,17 @@ def _moving_and_settings(run: Operator, cluster: LocalCluster) -> None:
     assert "3600000" in run("cluster configs --broker 2")
     run("cluster configs --broker 2 --unset log.retention.ms")
     run("kafka-configs", f"--bootstrap-server {cluster.nodes[0].kafka} --broker 1 --describe")
+
+
+def _retention(run: Operator) -> None:
+    assert "keeps all records" not in run("topics create clicks --config retention.ms=604800000")
+    run("topics alter clicks --config retention.bytes=10737418240")
+    run("topics trim", "clicks --offset latest --yes")
+    run("topics delete clicks")
+    run("cluster configs --set log.retention.ms=2592000000")
+    run("groups delete --prefix test- --idle-for 30d")
+    assert "billing" in run("groups list")
+    run("cluster configs --set cluster.defaults=ottla")
 
 
 def _a_slow_move(run: Operator, cluster: LocalCluster, tmp_path: Path) -> None:
