@@ -1,4 +1,4 @@
-"""Runs benchmarks/publish.py, read.py and workers.py, whose load generator is built on the Go example."""
+"""Runs the benchmarks of the messaging API. The load generator of most is built on the Go example."""
 
 import json
 import subprocess
@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.interfaces.__main__ import CASES
 from tests.compat.clients.programs import BUILD_S
 from tests.support.tracked import ROOT
 
@@ -33,3 +34,10 @@ def test_each_load_of_workers_runs() -> None:
     tables = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
     assert (tables.count("| `Pull` |"), tables.count("| `Consume` |")) == (2, 2)
     assert tables.count("| `Consume` with the default window |") == 1
+
+
+def test_each_row_of_the_interfaces_runs() -> None:
+    command = [sys.executable, "-m", "benchmarks.interfaces", "--runs=1", "--scale=0.02"]
+    table = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
+    rows = {tuple(line.split(" | ")[:2]) for line in table.splitlines()}
+    assert rows >= {(f"| {case.operation}", case.interface) for case in CASES if case.interface != "kcat"}

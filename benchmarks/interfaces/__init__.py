@@ -1,0 +1,1 @@
+"""Times each way in which a program writes or reads records."""
