@@ -200,16 +200,16 @@ class PartitionQueue:
             payload: Its size in bytes.
         """
         batch = self.waiting[-1] if self.waiting else None
-        closed = batch is not None and batch.size + payload + RECORD_OVERHEAD > batch_size
+        closed = batch is not None and batch.builder.size + payload + RECORD_OVERHEAD > batch_size
         if batch is None or closed or batch.identity is not None:
             batch = Batch(self.topic, self.partition, now_s, self.unreported)
-        before = batch.size if batch.count else 0
-        index = batch.builder.append(timestamp_ms, key, value, headers)
+        builder = batch.builder
+        before = builder.size if builder.count else 0
+        index = builder.append(timestamp_ms, key, value, headers)
         if before == 0:
             # Queue the batch only now: if encoding fails, no empty batch must remain.
             self.waiting.append(batch)
-        full = closed or batch.size >= batch_size
-        return Delivery(batch, index, timestamp_ms), batch.size - before, full
+        return Delivery(batch, index, timestamp_ms), builder.size - before, closed or builder.size >= batch_size
 
     def ready_at_s(self, linger_s: float, batch_size: int) -> float | None:
         """Return when the first waiting batch may be sent, or None if it must wait for a response."""

@@ -47,7 +47,8 @@ class Producer(RecordAccumulator):
         transactional_id: Enables `transaction`, and fences earlier producers with this id.
         transaction_timeout_ms: The coordinator aborts a transaction that is open for longer.
         compression: The codec for batches.
-        linger_ms: How long a batch waits for more records.
+        linger_ms: How long a batch waits for more records. By default, an idle producer sends at once, and otherwise a
+            batch waits up to 2 ms.
         batch_size: The size of a full batch, in bytes before compression.
         buffer_memory: The bytes of unacknowledged records at which `send` waits.
         max_block_s: How long a call waits for the cluster or for buffer space.
@@ -69,7 +70,7 @@ class Producer(RecordAccumulator):
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60_000,
         compression: CompressionName = "none",
-        linger_ms: float = 2,
+        linger_ms: float | None = None,
         batch_size: int = 128 * 1024,
         buffer_memory: int = 64 * 1024 * 1024,
         max_block_s: float = 60,
@@ -81,7 +82,7 @@ class Producer(RecordAccumulator):
         _check_settings(acks, compression, idempotent, transactional_id)
         rng = rng or new_random()
         settings = SenderSettings(
-            linger_s=linger_ms / 1000,
+            linger_s=None if linger_ms is None else linger_ms / 1000,
             batch_size=batch_size,
             max_request_size=1024 * 1024,
             delivery_timeout_s=delivery_timeout_s,

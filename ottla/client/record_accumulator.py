@@ -3,6 +3,7 @@
 import asyncio
 import random
 from collections.abc import Callable, Sequence
+from functools import cached_property
 
 from ottla.client.background import Background
 from ottla.client.batches import Batch, Delivery
@@ -71,6 +72,11 @@ class RecordAccumulator:
         self._delayed.on_finished.add(self._finished)
         self._sticky = StickyPartitioner(self._sender, rng)
         self._values = ValueStore(view.config)
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        # In Python 3.11, each lookup is a system call.
+        return asyncio.get_running_loop()
 
     def may_be_too_large(self, topic: str, size: int) -> bool:
         """Internal: return False if a record is known to fit into its topic."""
@@ -172,7 +178,8 @@ class RecordAccumulator:
         if due is not None:
             if partition is None and key is not None and self._partitioner is not partition_for_key:
                 partition = self._partitioner(key, len(view.leaders))
-            delivery = self._delayed.send(NewDelayed(topic, key, value, partition, headers, timestamp_ms, due))
+            record = NewDelayed(topic, key, value, partition, headers, timestamp_ms, due)
+            delivery = self._delayed.send(record, len(view.leaders))
             self.used_memory += delivery.batch.memory
             return delivery
         sticky = partition is None and key is None
@@ -185,8 +192,8 @@ class RecordAccumulator:
         queue = self._sender.queue(topic, partition)
         was_empty = not queue.waiting
         delivery, added_bytes, full = queue.append(
-            asyncio.get_running_loop().time(),
-            min(self._batch_size, limit) if limit else self._batch_size,
+            self._loop.time(),
+            limit if 0 < limit < self._batch_size else self._batch_size,
             size,
             timestamp_ms if timestamp_ms is not None else wall_ms(),
             key,

@@ -86,7 +86,11 @@ def copied_parts(
     """Return the parts of a record as they are now, because a batch is encoded later. Raises TypeError for headers."""
     if headers:
         checked_headers_size(headers)
-    return _copied(key), _copied(value), [(name, _copied(data)) for name, data in headers] if headers else ()
+    return (
+        key if type(key) is bytes else _copied(key),
+        value if type(value) is bytes else _copied(value),
+        [(name, _copied(data)) for name, data in headers] if headers else (),
+    )
 
 
 def _copied(data: Any) -> Any:

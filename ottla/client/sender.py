@@ -42,6 +42,7 @@ RETRY_PAUSE_S = 0.02
 RETRY_PAUSE_MAX_S = 0.5
 TRANSACTION_PAUSE_S = 0.005
 TICK_S = 0.1
+BUSY_LINGER_S = 0.002
 NO_ANSWER = (NoBrokerError, AuthenticationError, grpc.aio.AioRpcError)
 """Transient errors of a node, of a proxy in front of it, or of a token that is being renewed. They are retried until
 the delivery timeout.
@@ -64,7 +65,8 @@ _MAYBE_APPENDED = {
 class SenderSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The producer's settings for sending. Sizes are in bytes before compression, times in seconds."""
 
-    linger_s: float
+    linger_s: float | None
+    """None: only while requests are unanswered, so that a lone record never waits, and a stream still fills batches."""
     batch_size: int
     max_request_size: int
     delivery_timeout_s: float
@@ -220,8 +222,10 @@ class Sender:
         """Send all batches that are ready. Returns when the next one is ready, or None to wait for an event."""
         next_s: float | None = None
         by_node: dict[int, list[PartitionQueue]] = {}
+        if (linger_s := self._linger_s) is None:
+            linger_s = BUSY_LINGER_S if any(link.oldest for link in self._links.values()) else 0.0
         for queue in self._busy:
-            ready_s = queue.ready_at_s(self._linger_s, self._settings.batch_size)
+            ready_s = queue.ready_at_s(linger_s, self._settings.batch_size)
             if ready_s is None:
                 continue
             leader = self._view.leader(queue.topic, queue.partition)
@@ -235,10 +239,10 @@ class Sender:
                 queue.sent_epoch = leader.epoch
                 by_node.setdefault(leader.node_id, []).append(queue)
         for node_id, queues in by_node.items():
-            self._send_to(node_id, queues)
+            self._send_to(node_id, queues, linger_s)
         return next_s
 
-    def _send_to(self, node_id: int, queues: Sequence[PartitionQueue]) -> None:
+    def _send_to(self, node_id: int, queues: Sequence[PartitionQueue], linger_s: float) -> None:
         """Send requests to a node until none of these partitions has a batch that is ready."""
         link = self._link(node_id)
         now_s = asyncio.get_running_loop().time()
@@ -248,7 +252,7 @@ class Sender:
             size = 0
             again = []
             for queue in pending:
-                ready_s = queue.ready_at_s(self._linger_s, self._settings.batch_size)
+                ready_s = queue.ready_at_s(linger_s, self._settings.batch_size)
                 if ready_s is None or ready_s > now_s:
                     continue
                 if parts and size + queue.waiting[0].size > self._settings.max_request_size:

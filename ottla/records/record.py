@@ -94,11 +94,12 @@ def _encode_headers(headers: Sequence[Header]) -> bytes:
 class BatchBuilder:
     """Collects records and builds one batch. The first record's timestamp is the batch's base timestamp."""
 
-    __slots__ = ("_base_timestamp", "_max_timestamp", "_parts", "_size", "count")
+    __slots__ = ("_base_timestamp", "_max_timestamp", "_parts", "count", "size")
 
     def __init__(self) -> None:
         self._parts: list[bytes] = []
-        self._size = HEADER_BYTES
+        self.size = HEADER_BYTES
+        """The size of the batch so far in bytes, before compression."""
         self._base_timestamp: int | None = None
         self._max_timestamp = NO_TIMESTAMP
         self.count = 0
@@ -132,14 +133,9 @@ class BatchBuilder:
         size += 1 + len(when) + len(offset_delta) + len(tail)
         prefix = table[size] if size < small else _varint(size)
         self._parts += (prefix, b"\0", when, offset_delta, key_length, key, value_length, value, tail)
-        self._size += size + len(prefix)
+        self.size += size + len(prefix)
         self.count += 1
         return at
-
-    @property
-    def size(self) -> int:
-        """The size of the batch so far in bytes, before compression."""
-        return self._size
 
     def build(
         self,

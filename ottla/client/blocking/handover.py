@@ -6,7 +6,7 @@ import time
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from ottla.client.batches import RECORD_OVERHEAD, Batch
 from ottla.client.blocking.sent_record import PendingFutures, SentRecord
@@ -24,31 +24,22 @@ FUTURE_BYTES = 200
 """The overhead of a record's future, in bytes."""
 
 
-class _QueuedRecord(NamedTuple):
-    future: SentRecord
-    topic: str
-    size: int
-    key: bytes | None
-    value: bytes | None
-    partition: int | None
-    headers: Sequence[Header]
-    timestamp_ms: int | None
-    due: DeliveryTime | None
+_Arguments = tuple[str, int, bytes | None, bytes | None, int | None, Sequence[Header], int | None, DeliveryTime | None]
+"""Those of `Producer.send_now`."""
 
 
 class Handover:
-    """Queues records for the producer. `send` and `process_now` are thread-safe; `flush` and `stop` run in the
-    producer's loop.
-    """
+    """Queues records for the producer. `send` is thread-safe; `flush` and `stop` run in the producer's loop."""
 
     def __init__(self, producer: Producer, loop: asyncio.AbstractEventLoop) -> None:
         self._producer = producer
         self._loop = loop
-        self._queue: deque[_QueuedRecord] = deque()
+        self._queue: deque[tuple[SentRecord, _Arguments]] = deque()
         self._sent: set[Batch] = set()
-        self._room = threading.Condition()
-        self._pending_futures = PendingFutures(self._room, producer.unreported)
-        # Guarded by the lock of `_room`: the bytes of the queue and of all pending futures, the threads that wait for
+        self._lock = threading.RLock()
+        self._room = threading.Condition(self._lock)
+        self._pending_futures = PendingFutures(self._lock, producer.unreported, self._hurry)
+        # Guarded by the lock: the bytes of the queue and of all pending futures, the threads that wait for
         # buffer space, and whether the loop will check the queue.
         self._held_bytes = 0
         self._waiting = 0
@@ -86,8 +77,8 @@ class Handover:
         future = SentRecord(self._pending_futures)
         if timestamp_ms is None and due is None:
             timestamp_ms = time.time_ns() // 1_000_000
-        record = _QueuedRecord(future, topic, size, key, value, partition, headers, timestamp_ms, due)
-        with self._room:
+        record = future, (topic, size, key, value, partition, headers, timestamp_ms, due)
+        with self._lock:
             if self._is_full():
                 self._wait_for_room()
             if self._closed:
@@ -99,9 +90,9 @@ class Handover:
             self._loop.call_soon_threadsafe(self._process_queue)
         return future
 
-    def process_now(self) -> None:
-        """Process the queue at once, because a caller waits."""
-        if self._queue:
+    def _hurry(self) -> None:
+        # A program that adds a callback to each future of a long queue gains nothing from waking the loop.
+        if len(self._queue) == 1:
             self._loop.call_soon_threadsafe(self._append_queued)
 
     async def flush(self) -> None:
@@ -111,7 +102,7 @@ class Handover:
 
     async def stop(self) -> None:
         """Deliver pending records, and close the producer. Raises UndeliveredError."""
-        with self._room:
+        with self._lock:
             self._closed = True
             self._room.notify_all()
         await self._take_all()
@@ -166,7 +157,7 @@ class Handover:
         elif took:
             self._loop.call_later(POLL_INTERVAL_S, self._process_queue)
         else:
-            with self._room:
+            with self._lock:
                 self._awake = bool(self._queue)
             if self._awake:
                 self._loop.call_soon(self._process_queue)
@@ -175,21 +166,20 @@ class Handover:
         released_bytes = 0
         count = min(RECORDS_PER_STEP, len(self._queue))
         for _ in range(count):
-            record = self._queue.popleft()
-            released_bytes += record.size + RECORD_OVERHEAD
-            if not self._append(record):
+            future, arguments = self._queue.popleft()
+            released_bytes += arguments[1] + RECORD_OVERHEAD
+            if not self._append(future, arguments):
                 released_bytes += FUTURE_BYTES
         if count:
             self._release_memory(released_bytes)
         return count
 
-    def _append(self, record: _QueuedRecord) -> bool:
+    def _append(self, future: SentRecord, arguments: _Arguments) -> bool:
         """Pass a record to the producer. Return whether it was accepted."""
-        future = record.future
         if not future.take_from_queue():
             return False
         try:
-            delivery = self._producer.send_now(*record[1:])
+            delivery = self._producer.send_now(*arguments)
         except Exception as error:  # noqa: BLE001 - the future reports it
             future.refused(error)
             self._refusal = error
@@ -207,7 +197,7 @@ class Handover:
         self._release_memory(batch.count * FUTURE_BYTES)
 
     def _release_memory(self, size: int) -> None:
-        with self._room:
+        with self._lock:
             self._held_bytes -= size
             if self._waiting:
                 self._room.notify_all()

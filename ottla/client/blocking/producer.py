@@ -39,7 +39,7 @@ class Producer:
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60_000,
         compression: CompressionName = "none",
-        linger_ms: float = 2,
+        linger_ms: float | None = None,
         batch_size: int = 128 * 1024,
         buffer_memory: int = 64 * 1024 * 1024,
         max_block_s: float = 60,
@@ -144,7 +144,7 @@ class Producer:
         delay: Duration | None = None,
     ) -> RecordMetadata:
         """Send a record and wait for its acknowledgement."""
-        sent = self.send(
+        return self.send(
             topic,
             value,
             key=key,
@@ -153,9 +153,7 @@ class Producer:
             timestamp_ms=timestamp_ms,
             deliver_at=deliver_at,
             delay=delay,
-        )
-        self._records.process_now()
-        return sent.result()
+        ).result()
 
     def partitions_for(self, topic: str) -> int:
         """Return the number of partitions of a topic."""

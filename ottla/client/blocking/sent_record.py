@@ -1,6 +1,7 @@
 """The result of `ottla.sync.Producer.send`: a concurrent.futures.Future that is cheap until it is used."""
 
 import threading
+from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
@@ -13,8 +14,10 @@ class PendingFutures:
     runs while it is held.
     """
 
-    def __init__(self, lock: "threading.Condition", unreported: UnreportedFailures) -> None:
+    def __init__(self, lock: "threading.RLock", unreported: UnreportedFailures, hurry: Callable[[], None]) -> None:
         self.lock = lock
+        self.hurry = hurry
+        """Has the queued records passed on at once, because the program may be about to wait for one."""
         self.unreported = unreported
         self._waiting: dict[Batch, list[SentRecord]] = {}
 
@@ -53,6 +56,8 @@ class SentRecord(Future[RecordMetadata]):
                 if self._is_taken:
                     future.set_running_or_notify_cancel()
                     self._find_outcome(future)
+                else:
+                    self._pending.hurry()
                 # Create all attributes at once: another thread that found only some of them would use an incomplete
                 # Future.
                 vars(self).update(vars(future))

@@ -20,6 +20,7 @@ from ottla.client.unreported_failures import UnreportedFailures
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import wall_ms
 from ottla.common.concurrency import run_to_their_ends
+from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Header
 from ottla.v1 import log_pb2, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
@@ -27,6 +28,8 @@ from ottla.v1 import messaging_pb2 as pb
 MAX_IN_FLIGHT = 100
 """The maximum number of pending requests."""
 MAX_IN_FLIGHT_WITHOUT_KEY = 20
+LANES = 64
+"""The keys of a topic share about this many queues. Records with different times need a request each."""
 REQUEST_RECORDS = 100
 REQUEST_BYTES = 64 << 10
 ATTEMPT_S = 5.0
@@ -54,14 +57,22 @@ class NewDelayed(NamedTuple):
 class _Sent(NamedTuple):
     record: NewDelayed
     batch: Batch
+    key_partition: int | None
 
-    def goes_with(self, first: NewDelayed) -> bool:
-        """Return whether both records fit into one request, with the same topic, partition and time."""
-        return self.record.due == first.due and self.record.partition == first.partition
+    def goes_with(self, first: "_Sent") -> bool:
+        """Return whether both records fit into one request. It has one time, and only for a single partition does a
+        refusal mean that nothing was stored.
+        """
+        record, other = self.record, first.record
+        return (record.due, record.partition, self.key_partition) == (other.due, other.partition, first.key_partition)
 
 
-class _KeyQueue:
-    """Holds the records of one topic and key that wait to be sent, and counts their requests in flight."""
+_LaneId = tuple[str, int | None]
+"""A topic, and a number that follows from the key."""
+
+
+class _Lane:
+    """Holds the records of some keys of a topic that wait to be sent, and counts their requests in flight."""
 
     def __init__(self, max_in_flight: int) -> None:
         self.waiting: deque[_Sent] = deque()
@@ -70,8 +81,8 @@ class _KeyQueue:
 
 
 class DelayedSender:
-    """Retries requests until the cluster has stored the records. Requests with the same key are sent one at a time, to
-    keep their order.
+    """Retries requests until the cluster has stored the records. The requests of a lane are sent one at a time, to
+    keep the order of each key.
     """
 
     def __init__(
@@ -85,7 +96,9 @@ class DelayedSender:
         self._delivery_timeout_s = delivery_timeout_s
         self._sending = asyncio.Semaphore(MAX_IN_FLIGHT)
         self._pending: set[Batch] = set()
-        self._queues: dict[tuple[str, bytes | None], _KeyQueue] = {}
+        self._queues: dict[_LaneId, _Lane] = {}
+        self._lane_counts: dict[str, int] = {}
+        """By topic: a multiple of its partitions at its first record. It stays, so that a key keeps its lane."""
         self._interrupted: list[tuple[Sequence[_Sent], pb.PublishRequest]] = []
         """The requests whose tasks were cancelled."""
 
@@ -117,7 +130,7 @@ class DelayedSender:
 
         self._background.spawn(repeat_and_continue())
 
-    def send(self, record: NewDelayed) -> Delivery:
+    def send(self, record: NewDelayed, partitions: int) -> Delivery:
         """Send a record. Its delivery returns the partition, with the offset -1."""
         now_s = asyncio.get_running_loop().time()
         batch = Batch(record.topic, -1, now_s, self._unreported)
@@ -127,11 +140,15 @@ class DelayedSender:
         batch.builder.append(stamp_ms, record.key, record.value, record.headers)
         batch.memory = batch.size + TASK_BYTES
         self._pending.add(batch)
-        key = record.topic, record.key
+        lane = key_partition = None
+        if record.key is not None:
+            lanes = self._lane_counts.setdefault(record.topic, partitions * max(LANES // partitions, 1))
+            lane, key_partition = partition_for_key(record.key, lanes), partition_for_key(record.key, partitions)
+        key = record.topic, lane
         queue = self._queues.get(key)
         if queue is None:
-            queue = self._queues[key] = _KeyQueue(1 if record.key is not None else MAX_IN_FLIGHT_WITHOUT_KEY)
-        queue.waiting.append(_Sent(record, batch))
+            queue = self._queues[key] = _Lane(1 if record.key is not None else MAX_IN_FLIGHT_WITHOUT_KEY)
+        queue.waiting.append(_Sent(record, batch, key_partition))
         if queue.in_flight < queue.max_in_flight:
             queue.in_flight += 1
             self._background.spawn(self._deliver_all(key, queue))
@@ -148,7 +165,7 @@ class DelayedSender:
         self._pending.discard(batch)
         self.on_finished.run(batch)
 
-    async def _deliver_all(self, key: tuple[str, bytes | None], queue: "_KeyQueue") -> None:
+    async def _deliver_all(self, key: _LaneId, queue: _Lane) -> None:
         while queue.waiting:
             async with self._sending:
                 if queue.waiting:
@@ -160,9 +177,9 @@ class DelayedSender:
     async def _deliver(self, waiting: deque[_Sent]) -> None:
         """Send the first records that fit into one request."""
         together = [waiting.popleft()]
-        first, batch = together[0]
+        batch = together[0].batch
         size = batch.size
-        while waiting and len(together) < REQUEST_RECORDS and waiting[0].goes_with(first):
+        while waiting and len(together) < REQUEST_RECORDS and waiting[0].goes_with(together[0]):
             size += waiting[0].batch.size
             if size > REQUEST_BYTES:
                 break
@@ -231,7 +248,7 @@ class DelayedSender:
                     f"it may have been stored"
                 ) from cause
             await asyncio.sleep(RETRY_S)
-        for (_, batch), published in zip(together, response.records, strict=True):
+        for (_, batch, _), published in zip(together, response.records, strict=True):
             batch.partition = published.partition
             batch.acknowledged(published.offset, -1)
             self._forget(batch)
