@@ -34,7 +34,7 @@ LARGE_COUNT = 2000
 """The most large records of a case."""
 HOUR_S = 3600
 
-_command = partial(Case, count=BULK, is_in_process=False)
+_command = partial(Case, records=BULK, is_in_process=False)
 _secure = partial(Case, is_secure=True)
 CASES = (
     Case("write many", "`Producer`", libraries.send, BULK),
@@ -108,7 +108,7 @@ def _backlog(cluster: LocalCluster, size: int, count: int) -> Trial:
 
 def _measure(case: Case, cluster: LocalCluster, size: int, scale: float) -> Trial:
     most = BULK if size == SMALL_BYTES else LARGE_COUNT
-    trial = replace(_backlog(cluster, size, round(most * scale)), count=round(min(case.count, most) * scale))
+    trial = replace(_backlog(cluster, size, round(most * scale)), count=round(min(case.records, most) * scale))
     # gRPC's asyncio API supports only one loop, which the blocking clients need, too.
     if inspect.iscoroutinefunction(case.run):
         background.run_blocking(case.run(trial))

@@ -58,7 +58,7 @@ class Case(NamedTuple):
     operation: str
     interface: str
     run: Callable[[Trial], Any]
-    count: int
+    records: int
     """The number of small records."""
     is_secure: bool = False
     is_in_process: bool = True
