@@ -2,6 +2,7 @@
 
 import hashlib
 import logging
+import math
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.security.audit.audit_log import AuditLog
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
-from ottla.cluster.security.authentication.checked_logins import CheckedLogin, CheckedLogins
+from ottla.cluster.security.authentication.checked_logins import CheckedLogin, CheckedLogins, FailedLogin, FailedLogins
 from ottla.cluster.security.authentication.errors import LoginFailedError
 from ottla.cluster.security.authentication.login import OAUTHBEARER, PLAIN, Login, SaslExchange, SaslStep
 from ottla.cluster.security.authentication.login_limiter import LoginLimiter
@@ -38,6 +39,8 @@ log = get_logger("security")
 
 BASIC, BEARER, CERTIFICATE, CONSOLE = "Basic", "Bearer", "certificate", "console"
 """The names of the other ways to log in, for the audit log."""
+TOKEN_FAILURE_S = 2.0
+"""After this time a refused token is checked again: it may have become valid, or its key may have been published."""
 
 
 class NodeLogins:
@@ -64,6 +67,7 @@ class Authenticator:
         self._node = node
         self._tokens = tokens
         self._checked = CheckedLogins()
+        self._failed = FailedLogins()
         has_passwords = any(mechanism != OAUTHBEARER for mechanism in settings.mechanisms)
         self.schemes = (BASIC,) * has_passwords + (BEARER,) * (tokens is not None)
         """The schemes of the `authorization` header that this listener accepts."""
@@ -99,7 +103,9 @@ class Authenticator:
 
         Only a header that has already succeeded on this connection skips the limits; otherwise the cache would let
         anybody test passwords without them. A proxy or a reused port gives a guesser the connection of somebody else,
-        so a check that does not succeed ends this privilege. Raises LoginFailedError, LoginUnavailableError.
+        so a check that does not succeed ends this privilege. A header that has failed before is no new guess, so it
+        leaves the others alone: a caller with an old password must not lock out those who share its proxy. Raises
+        LoginFailedError, LoginUnavailableError.
         """
         digest = hashlib.blake2b(header.encode(errors="replace"), digest_size=32).digest()
         versions = self._node.users.version, 0 if self._tokens is None else self._tokens.version
@@ -112,14 +118,26 @@ class Authenticator:
             error = LoginFailedError(f"this listener needs a login: send `authorization: {' or '.join(self.schemes)}`")
             self.report_failure(caller, "", error)
             raise error
+        now_s = self._node.clock.now_s()
+        failed = self._failed.find_failure(connection, digest, versions)
+        if failed is not None and now_s < failed.holds_until_s:
+            error = LoginFailedError(failed.message, reason=failed.reason, principal=failed.principal)
+            self.report_failure(caller, scheme, error)
+            await self._node.limiter.delay_failure(now_s + self.settings.failure_delay_ms / 1000)
+            raise error
         try:
             async with self.login_attempt(caller, scheme):
                 if self._tokens is not None and scheme == BEARER:
                     login = await self._tokens.verify_token(credentials.strip())
                 else:
                     login = await self._node.passwords.verify_password(*parse_basic(credentials.strip()))
-        except BaseException:
-            self._checked.forget_connection(connection)
+        except BaseException as failure:
+            if failed is None:
+                self._checked.forget_connection(connection)
+            if isinstance(failure, LoginFailedError):
+                until_s = self._node.clock.now_s() + TOKEN_FAILURE_S if scheme == BEARER else math.inf
+                failed = FailedLogin(str(failure), failure.reason, failure.principal, versions, until_s)
+                self._failed.add_failure(connection, digest, failed)
             raise
         self._remember(caller, scheme, connection, digest, CheckedLogin(login, versions))
         return login

@@ -1,10 +1,12 @@
-"""Remembers the credentials that gRPC and HTTP connections have proved. Pure."""
+"""Remembers the credentials that gRPC and HTTP connections have proved, and those that have failed. Pure."""
 
+from collections import OrderedDict
 from typing import NamedTuple
 
 from ottla.cluster.security.authentication.login import Login
 
 LOGINS_MAX = 20_000
+FAILURES_MAX = 10_000
 
 
 class CheckedLogin(NamedTuple):
@@ -36,3 +38,35 @@ class CheckedLogins:
     def forget_connection(self, connection: str) -> None:
         """Remove all logins of a connection."""
         self._count -= len(self._by_connection.pop(connection, ()))
+
+
+class FailedLogin(NamedTuple):
+    """The parts of a `LoginFailedError`, with the versions of the users and of the token keys at its time."""
+
+    message: str
+    reason: str
+    principal: str
+    versions: tuple[int, int]
+    holds_until_s: float
+    """When the credential is worth another check, even with the same versions."""
+
+
+class FailedLogins:
+    """Keeps failures by connection and by a hash of their credential. At the limit, the least recent is removed."""
+
+    def __init__(self) -> None:
+        self._failures: OrderedDict[tuple[str, bytes], FailedLogin] = OrderedDict()
+
+    def find_failure(self, connection: str, credential: bytes, versions: tuple[int, int]) -> FailedLogin | None:
+        """Return the failure of the last check, if it is remembered and had these versions."""
+        failed = self._failures.get((connection, credential))
+        if failed is None or failed.versions != versions:
+            return None
+        self._failures.move_to_end((connection, credential))
+        return failed
+
+    def add_failure(self, connection: str, credential: bytes, failed: FailedLogin) -> None:
+        """Remember a failed check."""
+        self._failures[connection, credential] = failed
+        if len(self._failures) > FAILURES_MAX:
+            self._failures.popitem(last=False)

@@ -4,6 +4,7 @@ import asyncio
 import hmac
 import json
 import ssl
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,11 +13,13 @@ import trustme
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.security.authentication.errors import InvalidTokenError, LoginUnavailableError
+from ottla.cluster.security.authentication.authenticator import Authenticator
+from ottla.cluster.security.authentication.errors import InvalidTokenError, LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
-from ottla.cluster.security.authentication.settings import TokenSettings
+from ottla.cluster.security.authentication.settings import SaslSettings, TokenSettings
 from ottla.cluster.security.authentication.token_verifier import TokenVerifier
 from ottla.cluster.security.authentication.tokens import SigningKey, parse_key_set, validate_token
+from tests.cluster.security.authentication.logins_lab import LoginsLab
 from tests.cluster.security.authentication.provider import (
     AUDIENCE,
     ISSUER,
@@ -29,6 +32,7 @@ from tests.cluster.security.authentication.provider import (
     token,
     write_key_set,
 )
+from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
 
 NOW_S = 1_800_000_000
@@ -192,3 +196,19 @@ def test_keys_come_only_from_a_trusted_server(tmp_path: Path, monkeypatch: pytes
             assert (await verifier.verify_token(token(LATER))).principal == "User:tina"
 
     asyncio.run(run())
+
+
+async def test_a_refused_token_is_checked_again_because_its_key_may_be_new(tmp_path):
+    file, clock, lab = tmp_path / "jwks.json", SetClock(wall=NOW_S * 1000), LoginsLab(SaslSettings(("PLAIN",)))
+    verifier, lab.node.clock = TokenVerifier(SETTINGS._replace(jwks_url=write_key_set(file, "ec")), clock), clock
+    authenticator = Authenticator(SaslSettings(("OAUTHBEARER",), failure_delay_ms=0), lab.node, verifier)
+    check = partial(authenticator.check_header, ANYBODY, "proxy")
+    known, early = f"Bearer {token(LATER, 'ec')}", f"Bearer {token(LATER, 'second')}"
+    for _ in range(2):
+        with pytest.raises(LoginFailedError):
+            await check(early)
+        await check(known)
+        clock.seconds += 10
+    assert sum(each.get("count", 1) for each in await lab.audited() if each["event"] == "login") == 1
+    write_key_set(file, "ec", "second")
+    await check(early)
