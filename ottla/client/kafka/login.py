@@ -6,6 +6,7 @@ from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
 
 from ottla.client.errors import AuthenticationError, TlsError
 from ottla.client.kafka.connection import BrokerConnection, TlsAlertError, connect
+from ottla.client.kafka.scram import log_in_with_scram
 from ottla.client.security.client_config import default_config
 from ottla.client.security.credentials import ClientCredentials
 from ottla.client.security.tls_diagnosis import handshake_problem, needs_tls
@@ -94,11 +95,4 @@ async def _log_in(connection: BrokerConnection, address: str, credentials: Clien
         if await exchange(f"n,,\x01auth=Bearer {credentials.token.reveal()}\x01\x01"):
             raise AuthenticationError(address, "the token is invalid")
     else:
-        import scramp
-
-        try:
-            scram = scramp.ScramClient([mechanism], credentials.user, credentials.password.reveal())
-            scram.set_server_first(await exchange(scram.get_client_first()))
-            scram.set_server_final(await exchange(scram.get_client_final()))
-        except scramp.ScramException:
-            raise AuthenticationError(address, "the SCRAM exchange is invalid") from None
+        await log_in_with_scram(address, mechanism, credentials.user, credentials.password.reveal(), exchange)

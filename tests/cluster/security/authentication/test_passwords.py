@@ -4,10 +4,14 @@ import asyncio
 import hashlib
 import hmac
 from base64 import b64decode, b64encode
-from unittest.mock import patch
+from functools import partial
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from ottla.client.errors import AuthenticationError
+from ottla.client.kafka.scram import log_in_with_scram
+from ottla.cluster.security.authentication.checked_logins import FAILURES_MAX, FailedLogin, FailedLogins
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login, SaslStep
 from ottla.cluster.security.authentication.messages import parse_basic, parse_oauthbearer, parse_plain
@@ -169,3 +173,69 @@ async def test_the_connection_of_somebody_else_gives_no_free_guesses() -> None:
             with pytest.raises(LoginUnavailableError):
                 await lab.authenticator.check_header(ANYBODY, "shared", guess)
         assert await lab.authenticator.check_header(ANYBODY, "own", right) == Login.of_user("anna")
+
+
+async def test_a_repeated_wrong_header_needs_no_check_and_leaves_the_logins_of_its_connection_alone():
+    lab, right, old = LoginsLab(NO_DELAY), basic("anna", "anna-secret"), basic("bob", "old")
+    check = partial(lab.authenticator.check_header, ANYBODY, "proxy")
+    with pytest.raises(LoginFailedError) as first:
+        await check(old)
+    await check(right)
+    with patch.object(lab.node.limiter, "checking", side_effect=LoginUnavailableError("too many")):
+        with pytest.raises(LoginFailedError, match=str(first.value)):
+            await check(old)
+        assert await check(right) == Login.of_user("anna")
+        with pytest.raises(LoginUnavailableError):
+            await lab.authenticator.check_header(ANYBODY, "another", old)
+        for header in (basic("bob", "a new guess"), right):
+            with pytest.raises(LoginUnavailableError):
+                await check(header)
+    assert ("login_failed", 2) in [(each["event"], each.get("count")) for each in await lab.audited()]
+    lab.set_users(bob="old")
+    assert await check(old) == Login.of_user("bob")
+
+
+def test_the_remembered_failures_are_bounded_and_keep_those_in_use():
+    failures, failed = FailedLogins(), FailedLogin("", "", "", (1, 0), 0)
+    for number in range(FAILURES_MAX + 1):
+        failures.add_failure("proxy", b"%d" % number, failed)
+        assert failures.find_failure("proxy", b"0", (1, 0))
+    assert not failures.find_failure("proxy", b"1", (1, 0))
+
+
+async def client_login(user, password, mechanism=SHA_256, change=lambda answer: answer):
+    server = ScramExchange(mechanism, users_of(MetadataCache(image_of(**{user: password}))), "yours")
+
+    async def exchange(message):
+        return change((await server.evaluate_message(message.encode())).reply.decode())
+
+    await log_in_with_scram("node:9092", mechanism.sasl_name, user, password, exchange)
+
+
+@pytest.mark.parametrize("mechanism", ScramMechanism)
+@pytest.mark.parametrize(("user", "password"), [("anna", "E=mc²"), ("a,b=ª", "soft\u00adhyphen\u00a0\t🔑")])
+async def test_our_client_proves_a_password_as_it_is(user, password, mechanism):
+    await client_login(user, password, mechanism)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "reason"),
+    [
+        ("v=", "v=A", "not proved"),
+        ("r=", "r=x", "this login"),
+        ("i=4096", "i=1", "1 SCRAM"),
+        (",s=", ",t=", "malformed"),
+    ],
+)
+async def test_our_client_refuses_a_false_server(old, new, reason):
+    with pytest.raises(AuthenticationError, match=reason):
+        await client_login("anna", "secret", change=lambda answer: answer.replace(old, new, 1))
+
+
+async def test_our_client_repeats_the_example_of_rfc_7677():
+    nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"
+    answers = [f"r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096", "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="]
+    exchange = AsyncMock(side_effect=answers)
+    with patch("secrets.token_hex", return_value=nonce[:20]):
+        await log_in_with_scram("node:9092", "SCRAM-SHA-256", "user", "pencil", exchange)
+    exchange.assert_called_with(f"c=biws,r={nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=")
