@@ -37,12 +37,16 @@ async def _status(bootstrap: str) -> str:
     from ottla.client.channels import BROKERS
     from ottla.client.cluster_view import MAYBE_TLS, addresses_and_config
     from ottla.client.errors import NoBrokerError, plain_reason
+    from ottla.client.patience import CONNECT_S, settles
     from ottla.client.security.tls_diagnosis import grpc_tls_problem
 
     silent = []
     addresses, config = addresses_and_config(bootstrap)
     for address in addresses:
         async with BROKERS.open(address, config) as channel:
+            if address != addresses[-1] and not await settles(channel, CONNECT_S):
+                silent.append(f"{address}: no response in time")
+                continue
             stub: Any = health_pb2_grpc.HealthStub(channel)
             try:
                 response = await stub.Check(health_pb2.HealthCheckRequest(service=""), timeout=3)

@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import NamedTuple
 
 import grpc
@@ -14,6 +15,13 @@ from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.records.compression import Compression
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc
+
+LARGE_BYTES = 32 << 10
+"""On a slow link, a longer request may keep the node silent until gRPC sends a ping. That would wait behind the data
+and time out, so the node is asked for keepalives first.
+"""
+KEEPALIVES_RENEWAL_S = 20.0
+"""The node sends keepalives for a minute after each request for them."""
 
 
 class InFlightBatch(NamedTuple):
@@ -60,6 +68,9 @@ class BrokerLink:
         self._correlation_id = 0
         self._call: grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse] | None = None
         self._reason: Exception | None = None
+        self._asked_for_keepalives_s = -inf
+        self.answered_s = -inf
+        """The event loop's time of the last response to a request."""
 
     @property
     def oldest(self) -> InFlightRequest | None:
@@ -112,10 +123,15 @@ class BrokerLink:
     async def _write(
         self, call: "grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse]"
     ) -> None:
+        now_s = asyncio.get_running_loop().time
         while True:
             await self._wake.wait()
             self._wake.clear()
             while self._unsent:
+                is_due = now_s() - self._asked_for_keepalives_s > KEEPALIVES_RENEWAL_S
+                if is_due and self._unsent[0].ByteSize() > LARGE_BYTES:
+                    self._asked_for_keepalives_s = now_s()
+                    await call.write(pb.StreamProduceRequest(send_keepalives=True))
                 await call.write(self._unsent.popleft())
 
     async def _read(self, call: "grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse]") -> None:
@@ -130,4 +146,5 @@ class BrokerLink:
                 raise NoBrokerError(f"{self._node} ended the stream")
             request = self._outstanding.pop(message.correlation_id, None)
             if request is not None:
+                self.answered_s = asyncio.get_running_loop().time()
                 self._answered(request, message.response)

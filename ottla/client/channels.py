@@ -17,26 +17,33 @@ from ottla.common.clock import real_time
 from ottla.common.http_proxy import NO_GRPC_PROXY
 
 MAX_MESSAGE_BYTES = 64 << 20
+PING_AFTER_MS, PING_TIMEOUT_MS = 6000, 3000
 CHANNEL_OPTIONS = [
     NO_GRPC_PROXY,
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
-    # Detect disconnected and paused nodes, because a reader would wait for them. Nodes accept a ping every 5 s.
-    ("grpc.keepalive_time_ms", 6000),
-    ("grpc.keepalive_timeout_ms", 3000),
+    # Detect disconnected and paused nodes, because a reader would wait for them. gRPC sends a ping only after this time
+    # without a byte from the node. Nodes accept one every 5 s.
+    ("grpc.keepalive_time_ms", PING_AFTER_MS),
+    ("grpc.http2.ping_timeout_ms", PING_TIMEOUT_MS),
     ("grpc.http2.max_pings_without_data", 0),
-    ("grpc.http2.ping_timeout_ms", 3000),
-    ("grpc.initial_reconnect_backoff_ms", 50),
+    # These probes are pings in the midst of a download. On a slow link, their answers would come too late.
+    ("grpc.http2.bdp_probe", 0),
+    # This only sets TCP_USER_TIMEOUT, which ends a connection that is too full for a ping.
+    ("grpc.keepalive_timeout_ms", PING_AFTER_MS + PING_TIMEOUT_MS),
+    ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 250),
-    ("grpc.min_reconnect_backoff_ms", 1000),
+    # Despite its name, this is the timeout of an attempt to connect. Calls do not wait that long: see `patience.py`.
+    # With a longer one, TCP's growing pauses would delay the connection to a node that has come back.
+    ("grpc.min_reconnect_backoff_ms", 5000),
     # A restarted container may be available again long before gRPC's default of 30 s.
     ("grpc.dns_min_time_between_resolutions_ms", 100),
     ("grpc.enable_retries", 0),
     # The console lists clients by this name.
     ("grpc.primary_user_agent", "ottla-python"),
-    ("grpc.http2.write_buffer_size", 1 << 20),
     # By default a stream has at most 64 KiB in flight, so that a batch needs several round trips.
     ("grpc.http2.lookahead_bytes", 4 << 20),
+    ("grpc.http2.max_frame_size", 4 << 20),
     ("grpc.use_local_subchannel_pool", 1),
 ]
 

@@ -23,10 +23,11 @@ from ottla.client.errors import (
     is_refusal,
     plain_reason,
 )
+from ottla.client.patience import CONNECT_S, Patience, StillConnectingError, settles
 from ottla.client.pushback import Pushbacks, pushback_s
 from ottla.client.security.client_config import BootstrapOrConfig, ClientConfig, default_config
 from ottla.client.security.tls_diagnosis import grpc_tls_problem
-from ottla.common.concurrency import shielded
+from ottla.common.concurrency import run_until_first_ends, shielded
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc, messaging_pb2_grpc
@@ -34,6 +35,8 @@ from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc, messaging_pb
 MAX_TOPICS_PER_REQUEST = 5000
 """Half of a node's limit for one request."""
 ATTEMPT_TIMEOUT_S = 1.0
+FIRST_CONNECTION_S = 15.0
+"""How long to wait for a connection if no node has answered. gRPC gives up sooner, unless a name server is slow."""
 TIMER_RESOLUTION_S = 0.001
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9090,127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093"
@@ -105,6 +108,7 @@ class ClusterView:
         self._metadata_offset = -1
         self._failed_at: dict[str, float] = {}
         self._pushbacks = Pushbacks()
+        self.patience = Patience()
         self._refreshing: asyncio.Future[None] | None = None
         self._closed = False
 
@@ -239,16 +243,28 @@ class ClusterView:
         reply = await self.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
         return sorted(topic.name for topic in reply.topics if not topic.internal)
 
-    async def call_node(self, address: str, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]]) -> Reply:
+    async def connected_channel(self, address: str, limit_s: float = CONNECT_S) -> grpc.aio.Channel:
+        """Return a channel on which a call does not wait for a connection. Raises StillConnectingError."""
+        channel = self.channel(address)
+        if self.uses_network and not await settles(channel, limit_s + self.patience.extra_s):
+            raise StillConnectingError
+        return self.channel(address)
+
+    async def call_node(
+        self, address: str, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], connect_s: float = CONNECT_S
+    ) -> Reply:
         """Make a unary call, after the delay that the node has asked for if it is overloaded."""
         loop = asyncio.get_running_loop()
         while wait_s := self._pushbacks.wait_s(address, loop.time()):  # noqa: ASYNC110 - other calls extend the delay
             await asyncio.sleep(max(wait_s, TIMER_RESOLUTION_S))
         try:
-            return await attempt(self.channel(address))
+            channel, began_s = await self.connected_channel(address, connect_s), loop.time()
+            reply = await attempt(channel)
         except grpc.aio.AioRpcError as error:
             self._pushbacks.note_failure(address, error, loop.time())
             raise
+        self.patience.note_answer(loop.time() - began_s)
+        return reply
 
     async def _first_response(
         self,
@@ -262,23 +278,23 @@ class ClusterView:
         instead if TLS has kept the client from ever getting one, and AuthenticationError.
 
         The response of a disconnected node (`stale`) is used only if no other node responds. An overloaded node is
-        asked again after the others, if its delay ends within `timeout_s`.
+        asked again after the others, if its delay ends within `timeout_s`. So is a node that was still connecting, if
+        no other has answered.
         """
 
         async def on_channel(channel: grpc.aio.Channel) -> Reply:
-            return await attempt(stub(channel), call_timeout_s(timeout_s))
+            return await attempt(stub(channel), call_timeout_s(timeout_s + self.patience.extra_s))
 
         stale: Reply | None = None
-        refusals: dict[str, str] = {}
-        silent: dict[str, list[str]] = {}
-        suspects: list[str] = []
+        failures: dict[str, grpc.aio.AioRpcError] = {}
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + timeout_s
+        began_s = loop.time()
         addresses = deque([self.address_of(node_id)] if node_id is not None else self._best_first(self.known_addresses))
+        connect_s = CONNECT_S if node_id is None else timeout_s
         while addresses:
             address = addresses.popleft()
             try:
-                reply = await self.call_node(address, on_channel)
+                reply = await self.call_node(address, on_channel, connect_s)
                 self.has_reached_node = True
                 if not getattr(reply, "stale", False):
                     return reply
@@ -290,20 +306,31 @@ class ClusterView:
                 if error.code() not in UNREACHABLE:
                     raise
                 self.note_failure(address)
-                if pushback_s(error) and self._pushbacks.wait_s(address, loop.time()) < deadline_s - loop.time():
+                self.has_reached_node |= is_refusal(error)
+                failures[address] = error.with_traceback(None)
+                left_s = began_s + timeout_s - loop.time()
+                if pushback_s(error) and self._pushbacks.wait_s(address, loop.time()) < left_s:
                     addresses.append(address)
-                if is_refusal(error):
-                    self.has_reached_node = True
-                    refusals[address] = f"{address} says: {error.details()}"
-                else:
-                    silent.setdefault(plain_reason(error), []).append(address)
-                    if MAYBE_TLS.search(error.details() or ""):
-                        suspects.append(address)
+            if not addresses and node_id is None and stale is None and not any(map(is_refusal, failures.values())):
+                addresses.extend(await self._after_silence(failures, began_s))
         if stale is not None:
             return stale
         if not self.has_reached_node and self.uses_network:
-            await self._check_tls(suspects)
-        raise _no_broker(list(refusals.values()), silent)
+            await self._check_tls([each for each, error in failures.items() if MAYBE_TLS.search(error.details() or "")])
+        raise _no_broker(failures)
+
+    async def _after_silence(self, failures: Mapping[str, grpc.aio.AioRpcError], began_s: float) -> list[str]:
+        """Allow for a slow link, because no node has answered. Returns the addresses that are worth another attempt."""
+        now_s = asyncio.get_running_loop().time
+        connecting = [address for address, error in failures.items() if isinstance(error, StillConnectingError)]
+        if connecting and (left_s := began_s + FIRST_CONNECTION_S - now_s()) > 0:
+            await run_until_first_ends(*(settles(self.channel(address), left_s) for address in connecting))
+            if any(self.channel(address).get_state() is grpc.ChannelConnectivity.READY for address in connecting):
+                self.patience.note_slow_connection(now_s() - began_s)
+            return [address for address in connecting if await settles(self.channel(address), 0)]
+        if any(error.code() is grpc.StatusCode.DEADLINE_EXCEEDED for error in failures.values()):
+            self.patience.note_silence()
+        return []
 
     async def _check_tls(self, addresses: Sequence[str]) -> None:
         """Raise TlsError if the client's TLS settings do not fit one of these nodes.
@@ -405,12 +432,13 @@ def _listed(bootstrap: str | Sequence[str]) -> list[str]:
     return [part.strip() for part in parts if part.strip()]
 
 
-def _no_broker(refusals: Sequence[str], silent: Mapping[str, Sequence[str]]) -> NoBrokerError:
-    """Return the error for a request that no node has served.
-
-    Args:
-        silent: Addresses by the reason.
-    """
+def _no_broker(failures: Mapping[str, grpc.aio.AioRpcError]) -> NoBrokerError:
+    """Return the error for a request that no node has served, from the last error of each address."""
+    refusals = [f"{address} says: {error.details()}" for address, error in failures.items() if is_refusal(error)]
+    silent: dict[str, list[str]] = {}
+    for address, error in failures.items():
+        if not is_refusal(error):
+            silent.setdefault(plain_reason(error), []).append(address)
     causes = "; ".join(f"{', '.join(addresses)}: {reason}" for reason, addresses in silent.items())
     if refusals:
         absent = f"; no response from {causes}" if silent else ""

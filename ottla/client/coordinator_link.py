@@ -114,7 +114,7 @@ class CoordinatorLink:
         self._address = address
 
         def on_channel(channel: grpc.aio.Channel) -> Awaitable[Reply]:
-            call = attempt(channel, timeout_s)
+            call = attempt(channel, timeout_s + self._view.patience.extra_s)
             return self._watched(address, call) if timeout_s > ATTEMPT_TIMEOUT_S else call
 
         try:

@@ -13,14 +13,19 @@ import grpc
 import grpc.aio
 import msgspec
 
-from ottla.client.channels import CHANNEL_OPTIONS
+from ottla.client import channels
 from ottla.client.errors import ClosedError, NoBrokerError
+from ottla.client.patience import CONNECT_S
 from ottla.cluster.console.worker_protocol import PeerAccess, PeerListener
 from ottla.cluster.peers.host_names import HostNames
 from ottla.cluster.peers.network import Peer, PeerGoneError
 from ottla.cluster.peers.tls_detection import listens_with_tls
 from ottla.cluster.security.caller import CALLER_KEY, Caller
 
+CHANNEL_OPTIONS = list(
+    (dict(channels.CHANNEL_OPTIONS) | {"grpc.min_reconnect_backoff_ms": int(CONNECT_S * 1000)}).items()
+)
+"""Nodes are close to each other, so an attempt to connect may end when a call has to turn to another node."""
 DETECTION_S = 0.3
 """How long a peer may take to show whether it listens with TLS."""
 

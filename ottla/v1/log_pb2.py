@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from ottla.v1 import common_pb2 as ottla_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12ottla/v1/log.proto\x12\x08ottla.v1\x1a\x15ottla/v1/common.proto\"[\n\x06Header\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x17\n\nvalue_text\x18\x03 \x01(\tH\x01\x88\x01\x01\x42\x08\n\x06_valueB\r\n\x0b_value_text\"\xd5\x01\n\x06Record\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x02 \x01(\x03\x12\x10\n\x03key\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x12!\n\x07headers\x18\x05 \x03(\x0b\x32\x10.ottla.v1.Header\x12\x15\n\x08key_text\x18\x06 \x01(\tH\x02\x88\x01\x01\x12\x17\n\nvalue_text\x18\x07 \x01(\tH\x03\x88\x01\x01\x42\x06\n\x04_keyB\x08\n\x06_valueB\x0b\n\t_key_textB\r\n\x0b_value_text\"V\n\x10ProducerSequence\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x15\n\rbase_sequence\x18\x03 \x01(\x05\"\xa8\x01\n\x10PartitionProduce\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0f\n\x07\x62\x61tches\x18\x03 \x01(\x0c\x12!\n\x07records\x18\x04 \x03(\x0b\x32\x10.ottla.v1.Record\x12,\n\x08sequence\x18\x05 \x01(\x0b\x32\x1a.ottla.v1.ProducerSequence\x12\x10\n\x08topic_id\x18\x06 \x01(\t\"\x8c\x01\n\x0eProduceRequest\x12\x1c\n\x04\x61\x63ks\x18\x01 \x01(\x0e\x32\x0e.ottla.v1.Acks\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x05\x12.\n\npartitions\x18\x03 \x03(\x0b\x32\x1a.ottla.v1.PartitionProduce\x12\x18\n\x10transactional_id\x18\x04 \x01(\t\"\xa0\x01\n\x11PartitionProduced\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x13\n\x0b\x62\x61se_offset\x18\x04 \x01(\x03\x12\x1a\n\x12log_append_time_ms\x18\x05 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x06 \x01(\x03\"B\n\x0fProduceResponse\x12/\n\npartitions\x18\x01 \x03(\x0b\x32\x1b.ottla.v1.PartitionProduced\"Y\n\x14StreamProduceRequest\x12\x16\n\x0e\x63orrelation_id\x18\x01 \x01(\x03\x12)\n\x07request\x18\x02 \x01(\x0b\x32\x18.ottla.v1.ProduceRequest\"\\\n\x15StreamProduceResponse\x12\x16\n\x0e\x63orrelation_id\x18\x01 \x01(\x03\x12+\n\x08response\x18\x02 \x01(\x0b\x32\x19.ottla.v1.ProduceResponse\"T\n\x12\x41\x62ortedTransaction\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x14\n\x0c\x66irst_offset\x18\x02 \x01(\x03\x12\x13\n\x0blast_offset\x18\x03 \x01(\x03\"\x9a\x01\n\x0e\x46\x65tchPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x19\n\x0cleader_epoch\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12\x11\n\tmax_bytes\x18\x05 \x01(\x05\x12\x17\n\x0fsubscription_id\x18\x06 \x01(\x03\x42\x0f\n\r_leader_epoch\"\xce\x01\n\x0c\x46\x65tchRequest\x12,\n\npartitions\x18\x01 \x03(\x0b\x32\x18.ottla.v1.FetchPartition\x12\x13\n\x0bmax_wait_ms\x18\x02 \x01(\x05\x12\x11\n\tmin_bytes\x18\x03 \x01(\x05\x12\x11\n\tmax_bytes\x18\x04 \x01(\x05\x12\"\n\x04\x66orm\x18\x05 \x01(\x0e\x32\x14.ottla.v1.RecordForm\x12\x31\n\x0fisolation_level\x18\x06 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"\xdc\x02\n\x10PartitionFetched\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x16\n\x0ehigh_watermark\x18\x04 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x05 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x06 \x01(\x0c\x12!\n\x07records\x18\x07 \x03(\x0b\x32\x10.ottla.v1.Record\x12\x13\n\x0bnext_offset\x18\x08 \x01(\x03\x12\x17\n\x0fsubscription_id\x18\t \x01(\x03\x12\x1f\n\x12last_stable_offset\x18\n \x01(\x03H\x00\x88\x01\x01\x12:\n\x14\x61\x62orted_transactions\x18\x0b \x03(\x0b\x32\x1c.ottla.v1.AbortedTransactionB\x15\n\x13_last_stable_offset\"?\n\rFetchResponse\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.ottla.v1.PartitionFetched\"\xf0\x01\n\x12StreamFetchRequest\x12+\n\tsubscribe\x18\x01 \x03(\x0b\x32\x18.ottla.v1.FetchPartition\x12-\n\x0bunsubscribe\x18\x02 \x03(\x0b\x32\x18.ottla.v1.TopicPartition\x12\x14\n\x0c\x63redit_bytes\x18\x03 \x01(\x03\x12\"\n\x04\x66orm\x18\x04 \x01(\x0e\x32\x14.ottla.v1.RecordForm\x12\x11\n\tmax_bytes\x18\x05 \x01(\x05\x12\x31\n\x0fisolation_level\x18\x06 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"a\n\x13StreamFetchResponse\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.ottla.v1.PartitionFetched\x12\x1a\n\x12\x63redit_spent_bytes\x18\x02 \x01(\x03\"i\n\x0bOffsetQuery\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\"\n\x04spec\x18\x03 \x01(\x0e\x32\x14.ottla.v1.OffsetSpec\x12\x14\n\x0ctimestamp_ms\x18\x04 \x01(\x03\"\x8b\x01\n\x0bOffsetFound\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x0e\n\x06offset\x18\x04 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x05 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x06 \x01(\x05\"o\n\x12ListOffsetsRequest\x12&\n\x07queries\x18\x01 \x03(\x0b\x32\x15.ottla.v1.OffsetQuery\x12\x31\n\x0fisolation_level\x18\x02 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"=\n\x13ListOffsetsResponse\x12&\n\x07offsets\x18\x01 \x03(\x0b\x32\x15.ottla.v1.OffsetFound\"Q\n\x15InitProducerIdRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x1e\n\x16transaction_timeout_ms\x18\x02 \x01(\x05\"E\n\x16InitProducerIdResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\"Z\n\x15\x45ndTransactionRequest\x12\x31\n\x08producer\x18\x01 \x01(\x0b\x32\x1f.ottla.v1.TransactionalProducer\x12\x0e\n\x06\x63ommit\x18\x02 \x01(\x08\"E\n\x16\x45ndTransactionResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05*J\n\x04\x41\x63ks\x12\x14\n\x10\x41\x43KS_UNSPECIFIED\x10\x00\x12\r\n\tACKS_NONE\x10\x01\x12\x0f\n\x0b\x41\x43KS_LEADER\x10\x02\x12\x0c\n\x08\x41\x43KS_ALL\x10\x03*@\n\nRecordForm\x12\x1b\n\x17RECORD_FORM_UNSPECIFIED\x10\x00\x12\x15\n\x11RECORD_FORM_PLAIN\x10\x01*{\n\x0eIsolationLevel\x12\x1f\n\x1bISOLATION_LEVEL_UNSPECIFIED\x10\x00\x12\"\n\x1eISOLATION_LEVEL_READ_COMMITTED\x10\x01\x12$\n ISOLATION_LEVEL_READ_UNCOMMITTED\x10\x02*z\n\nOffsetSpec\x12\x1b\n\x17OFFSET_SPEC_UNSPECIFIED\x10\x00\x12\x18\n\x14OFFSET_SPEC_EARLIEST\x10\x01\x12\x16\n\x12OFFSET_SPEC_LATEST\x10\x02\x12\x1d\n\x19OFFSET_SPEC_MAX_TIMESTAMP\x10\x03\x32\xa2\x04\n\nLogService\x12>\n\x07Produce\x12\x18.ottla.v1.ProduceRequest\x1a\x19.ottla.v1.ProduceResponse\x12T\n\rStreamProduce\x12\x1e.ottla.v1.StreamProduceRequest\x1a\x1f.ottla.v1.StreamProduceResponse(\x01\x30\x01\x12\x38\n\x05\x46\x65tch\x12\x16.ottla.v1.FetchRequest\x1a\x17.ottla.v1.FetchResponse\x12N\n\x0bStreamFetch\x12\x1c.ottla.v1.StreamFetchRequest\x1a\x1d.ottla.v1.StreamFetchResponse(\x01\x30\x01\x12J\n\x0bListOffsets\x12\x1c.ottla.v1.ListOffsetsRequest\x1a\x1d.ottla.v1.ListOffsetsResponse\x12S\n\x0eInitProducerId\x12\x1f.ottla.v1.InitProducerIdRequest\x1a .ottla.v1.InitProducerIdResponse\x12S\n\x0e\x45ndTransaction\x12\x1f.ottla.v1.EndTransactionRequest\x1a .ottla.v1.EndTransactionResponseB0\n\x0c\x64\x65v.ottla.v1P\x01Z\x1eottla.dev/gen/ottla/v1;ottlav1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12ottla/v1/log.proto\x12\x08ottla.v1\x1a\x15ottla/v1/common.proto\"[\n\x06Header\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x17\n\nvalue_text\x18\x03 \x01(\tH\x01\x88\x01\x01\x42\x08\n\x06_valueB\r\n\x0b_value_text\"\xd5\x01\n\x06Record\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x02 \x01(\x03\x12\x10\n\x03key\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x12!\n\x07headers\x18\x05 \x03(\x0b\x32\x10.ottla.v1.Header\x12\x15\n\x08key_text\x18\x06 \x01(\tH\x02\x88\x01\x01\x12\x17\n\nvalue_text\x18\x07 \x01(\tH\x03\x88\x01\x01\x42\x06\n\x04_keyB\x08\n\x06_valueB\x0b\n\t_key_textB\r\n\x0b_value_text\"V\n\x10ProducerSequence\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x15\n\rbase_sequence\x18\x03 \x01(\x05\"\xa8\x01\n\x10PartitionProduce\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0f\n\x07\x62\x61tches\x18\x03 \x01(\x0c\x12!\n\x07records\x18\x04 \x03(\x0b\x32\x10.ottla.v1.Record\x12,\n\x08sequence\x18\x05 \x01(\x0b\x32\x1a.ottla.v1.ProducerSequence\x12\x10\n\x08topic_id\x18\x06 \x01(\t\"\x8c\x01\n\x0eProduceRequest\x12\x1c\n\x04\x61\x63ks\x18\x01 \x01(\x0e\x32\x0e.ottla.v1.Acks\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x05\x12.\n\npartitions\x18\x03 \x03(\x0b\x32\x1a.ottla.v1.PartitionProduce\x12\x18\n\x10transactional_id\x18\x04 \x01(\t\"\xa0\x01\n\x11PartitionProduced\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x13\n\x0b\x62\x61se_offset\x18\x04 \x01(\x03\x12\x1a\n\x12log_append_time_ms\x18\x05 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x06 \x01(\x03\"B\n\x0fProduceResponse\x12/\n\npartitions\x18\x01 \x03(\x0b\x32\x1b.ottla.v1.PartitionProduced\"r\n\x14StreamProduceRequest\x12\x16\n\x0e\x63orrelation_id\x18\x01 \x01(\x03\x12)\n\x07request\x18\x02 \x01(\x0b\x32\x18.ottla.v1.ProduceRequest\x12\x17\n\x0fsend_keepalives\x18\x03 \x01(\x08\"\\\n\x15StreamProduceResponse\x12\x16\n\x0e\x63orrelation_id\x18\x01 \x01(\x03\x12+\n\x08response\x18\x02 \x01(\x0b\x32\x19.ottla.v1.ProduceResponse\"T\n\x12\x41\x62ortedTransaction\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x14\n\x0c\x66irst_offset\x18\x02 \x01(\x03\x12\x13\n\x0blast_offset\x18\x03 \x01(\x03\"\x9a\x01\n\x0e\x46\x65tchPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x19\n\x0cleader_epoch\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12\x11\n\tmax_bytes\x18\x05 \x01(\x05\x12\x17\n\x0fsubscription_id\x18\x06 \x01(\x03\x42\x0f\n\r_leader_epoch\"\xce\x01\n\x0c\x46\x65tchRequest\x12,\n\npartitions\x18\x01 \x03(\x0b\x32\x18.ottla.v1.FetchPartition\x12\x13\n\x0bmax_wait_ms\x18\x02 \x01(\x05\x12\x11\n\tmin_bytes\x18\x03 \x01(\x05\x12\x11\n\tmax_bytes\x18\x04 \x01(\x05\x12\"\n\x04\x66orm\x18\x05 \x01(\x0e\x32\x14.ottla.v1.RecordForm\x12\x31\n\x0fisolation_level\x18\x06 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"\xdc\x02\n\x10PartitionFetched\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x16\n\x0ehigh_watermark\x18\x04 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x05 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x06 \x01(\x0c\x12!\n\x07records\x18\x07 \x03(\x0b\x32\x10.ottla.v1.Record\x12\x13\n\x0bnext_offset\x18\x08 \x01(\x03\x12\x17\n\x0fsubscription_id\x18\t \x01(\x03\x12\x1f\n\x12last_stable_offset\x18\n \x01(\x03H\x00\x88\x01\x01\x12:\n\x14\x61\x62orted_transactions\x18\x0b \x03(\x0b\x32\x1c.ottla.v1.AbortedTransactionB\x15\n\x13_last_stable_offset\"?\n\rFetchResponse\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.ottla.v1.PartitionFetched\"\xf0\x01\n\x12StreamFetchRequest\x12+\n\tsubscribe\x18\x01 \x03(\x0b\x32\x18.ottla.v1.FetchPartition\x12-\n\x0bunsubscribe\x18\x02 \x03(\x0b\x32\x18.ottla.v1.TopicPartition\x12\x14\n\x0c\x63redit_bytes\x18\x03 \x01(\x03\x12\"\n\x04\x66orm\x18\x04 \x01(\x0e\x32\x14.ottla.v1.RecordForm\x12\x11\n\tmax_bytes\x18\x05 \x01(\x05\x12\x31\n\x0fisolation_level\x18\x06 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"a\n\x13StreamFetchResponse\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.ottla.v1.PartitionFetched\x12\x1a\n\x12\x63redit_spent_bytes\x18\x02 \x01(\x03\"i\n\x0bOffsetQuery\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\"\n\x04spec\x18\x03 \x01(\x0e\x32\x14.ottla.v1.OffsetSpec\x12\x14\n\x0ctimestamp_ms\x18\x04 \x01(\x03\"\x8b\x01\n\x0bOffsetFound\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x0e\n\x06offset\x18\x04 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x05 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x06 \x01(\x05\"o\n\x12ListOffsetsRequest\x12&\n\x07queries\x18\x01 \x03(\x0b\x32\x15.ottla.v1.OffsetQuery\x12\x31\n\x0fisolation_level\x18\x02 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"=\n\x13ListOffsetsResponse\x12&\n\x07offsets\x18\x01 \x03(\x0b\x32\x15.ottla.v1.OffsetFound\"Q\n\x15InitProducerIdRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x1e\n\x16transaction_timeout_ms\x18\x02 \x01(\x05\"E\n\x16InitProducerIdResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\"Z\n\x15\x45ndTransactionRequest\x12\x31\n\x08producer\x18\x01 \x01(\x0b\x32\x1f.ottla.v1.TransactionalProducer\x12\x0e\n\x06\x63ommit\x18\x02 \x01(\x08\"E\n\x16\x45ndTransactionResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05*J\n\x04\x41\x63ks\x12\x14\n\x10\x41\x43KS_UNSPECIFIED\x10\x00\x12\r\n\tACKS_NONE\x10\x01\x12\x0f\n\x0b\x41\x43KS_LEADER\x10\x02\x12\x0c\n\x08\x41\x43KS_ALL\x10\x03*@\n\nRecordForm\x12\x1b\n\x17RECORD_FORM_UNSPECIFIED\x10\x00\x12\x15\n\x11RECORD_FORM_PLAIN\x10\x01*{\n\x0eIsolationLevel\x12\x1f\n\x1bISOLATION_LEVEL_UNSPECIFIED\x10\x00\x12\"\n\x1eISOLATION_LEVEL_READ_COMMITTED\x10\x01\x12$\n ISOLATION_LEVEL_READ_UNCOMMITTED\x10\x02*z\n\nOffsetSpec\x12\x1b\n\x17OFFSET_SPEC_UNSPECIFIED\x10\x00\x12\x18\n\x14OFFSET_SPEC_EARLIEST\x10\x01\x12\x16\n\x12OFFSET_SPEC_LATEST\x10\x02\x12\x1d\n\x19OFFSET_SPEC_MAX_TIMESTAMP\x10\x03\x32\xa2\x04\n\nLogService\x12>\n\x07Produce\x12\x18.ottla.v1.ProduceRequest\x1a\x19.ottla.v1.ProduceResponse\x12T\n\rStreamProduce\x12\x1e.ottla.v1.StreamProduceRequest\x1a\x1f.ottla.v1.StreamProduceResponse(\x01\x30\x01\x12\x38\n\x05\x46\x65tch\x12\x16.ottla.v1.FetchRequest\x1a\x17.ottla.v1.FetchResponse\x12N\n\x0bStreamFetch\x12\x1c.ottla.v1.StreamFetchRequest\x1a\x1d.ottla.v1.StreamFetchResponse(\x01\x30\x01\x12J\n\x0bListOffsets\x12\x1c.ottla.v1.ListOffsetsRequest\x1a\x1d.ottla.v1.ListOffsetsResponse\x12S\n\x0eInitProducerId\x12\x1f.ottla.v1.InitProducerIdRequest\x1a .ottla.v1.InitProducerIdResponse\x12S\n\x0e\x45ndTransaction\x12\x1f.ottla.v1.EndTransactionRequest\x1a .ottla.v1.EndTransactionResponseB0\n\x0c\x64\x65v.ottla.v1P\x01Z\x1eottla.dev/gen/ottla/v1;ottlav1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,14 +33,14 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ottla.v1.log_pb2', _globals
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\014dev.ottla.v1P\001Z\036ottla.dev/gen/ottla/v1;ottlav1'
-  _globals['_ACKS']._serialized_start=3134
-  _globals['_ACKS']._serialized_end=3208
-  _globals['_RECORDFORM']._serialized_start=3210
-  _globals['_RECORDFORM']._serialized_end=3274
-  _globals['_ISOLATIONLEVEL']._serialized_start=3276
-  _globals['_ISOLATIONLEVEL']._serialized_end=3399
-  _globals['_OFFSETSPEC']._serialized_start=3401
-  _globals['_OFFSETSPEC']._serialized_end=3523
+  _globals['_ACKS']._serialized_start=3159
+  _globals['_ACKS']._serialized_end=3233
+  _globals['_RECORDFORM']._serialized_start=3235
+  _globals['_RECORDFORM']._serialized_end=3299
+  _globals['_ISOLATIONLEVEL']._serialized_start=3301
+  _globals['_ISOLATIONLEVEL']._serialized_end=3424
+  _globals['_OFFSETSPEC']._serialized_start=3426
+  _globals['_OFFSETSPEC']._serialized_end=3548
   _globals['_HEADER']._serialized_start=55
   _globals['_HEADER']._serialized_end=146
   _globals['_RECORD']._serialized_start=149
@@ -56,39 +56,39 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PRODUCERESPONSE']._serialized_start=929
   _globals['_PRODUCERESPONSE']._serialized_end=995
   _globals['_STREAMPRODUCEREQUEST']._serialized_start=997
-  _globals['_STREAMPRODUCEREQUEST']._serialized_end=1086
-  _globals['_STREAMPRODUCERESPONSE']._serialized_start=1088
-  _globals['_STREAMPRODUCERESPONSE']._serialized_end=1180
-  _globals['_ABORTEDTRANSACTION']._serialized_start=1182
-  _globals['_ABORTEDTRANSACTION']._serialized_end=1266
-  _globals['_FETCHPARTITION']._serialized_start=1269
-  _globals['_FETCHPARTITION']._serialized_end=1423
-  _globals['_FETCHREQUEST']._serialized_start=1426
-  _globals['_FETCHREQUEST']._serialized_end=1632
-  _globals['_PARTITIONFETCHED']._serialized_start=1635
-  _globals['_PARTITIONFETCHED']._serialized_end=1983
-  _globals['_FETCHRESPONSE']._serialized_start=1985
-  _globals['_FETCHRESPONSE']._serialized_end=2048
-  _globals['_STREAMFETCHREQUEST']._serialized_start=2051
-  _globals['_STREAMFETCHREQUEST']._serialized_end=2291
-  _globals['_STREAMFETCHRESPONSE']._serialized_start=2293
-  _globals['_STREAMFETCHRESPONSE']._serialized_end=2390
-  _globals['_OFFSETQUERY']._serialized_start=2392
-  _globals['_OFFSETQUERY']._serialized_end=2497
-  _globals['_OFFSETFOUND']._serialized_start=2500
-  _globals['_OFFSETFOUND']._serialized_end=2639
-  _globals['_LISTOFFSETSREQUEST']._serialized_start=2641
-  _globals['_LISTOFFSETSREQUEST']._serialized_end=2752
-  _globals['_LISTOFFSETSRESPONSE']._serialized_start=2754
-  _globals['_LISTOFFSETSRESPONSE']._serialized_end=2815
-  _globals['_INITPRODUCERIDREQUEST']._serialized_start=2817
-  _globals['_INITPRODUCERIDREQUEST']._serialized_end=2898
-  _globals['_INITPRODUCERIDRESPONSE']._serialized_start=2900
-  _globals['_INITPRODUCERIDRESPONSE']._serialized_end=2969
-  _globals['_ENDTRANSACTIONREQUEST']._serialized_start=2971
-  _globals['_ENDTRANSACTIONREQUEST']._serialized_end=3061
-  _globals['_ENDTRANSACTIONRESPONSE']._serialized_start=3063
-  _globals['_ENDTRANSACTIONRESPONSE']._serialized_end=3132
-  _globals['_LOGSERVICE']._serialized_start=3526
-  _globals['_LOGSERVICE']._serialized_end=4072
+  _globals['_STREAMPRODUCEREQUEST']._serialized_end=1111
+  _globals['_STREAMPRODUCERESPONSE']._serialized_start=1113
+  _globals['_STREAMPRODUCERESPONSE']._serialized_end=1205
+  _globals['_ABORTEDTRANSACTION']._serialized_start=1207
+  _globals['_ABORTEDTRANSACTION']._serialized_end=1291
+  _globals['_FETCHPARTITION']._serialized_start=1294
+  _globals['_FETCHPARTITION']._serialized_end=1448
+  _globals['_FETCHREQUEST']._serialized_start=1451
+  _globals['_FETCHREQUEST']._serialized_end=1657
+  _globals['_PARTITIONFETCHED']._serialized_start=1660
+  _globals['_PARTITIONFETCHED']._serialized_end=2008
+  _globals['_FETCHRESPONSE']._serialized_start=2010
+  _globals['_FETCHRESPONSE']._serialized_end=2073
+  _globals['_STREAMFETCHREQUEST']._serialized_start=2076
+  _globals['_STREAMFETCHREQUEST']._serialized_end=2316
+  _globals['_STREAMFETCHRESPONSE']._serialized_start=2318
+  _globals['_STREAMFETCHRESPONSE']._serialized_end=2415
+  _globals['_OFFSETQUERY']._serialized_start=2417
+  _globals['_OFFSETQUERY']._serialized_end=2522
+  _globals['_OFFSETFOUND']._serialized_start=2525
+  _globals['_OFFSETFOUND']._serialized_end=2664
+  _globals['_LISTOFFSETSREQUEST']._serialized_start=2666
+  _globals['_LISTOFFSETSREQUEST']._serialized_end=2777
+  _globals['_LISTOFFSETSRESPONSE']._serialized_start=2779
+  _globals['_LISTOFFSETSRESPONSE']._serialized_end=2840
+  _globals['_INITPRODUCERIDREQUEST']._serialized_start=2842
+  _globals['_INITPRODUCERIDREQUEST']._serialized_end=2923
+  _globals['_INITPRODUCERIDRESPONSE']._serialized_start=2925
+  _globals['_INITPRODUCERIDRESPONSE']._serialized_end=2994
+  _globals['_ENDTRANSACTIONREQUEST']._serialized_start=2996
+  _globals['_ENDTRANSACTIONREQUEST']._serialized_end=3086
+  _globals['_ENDTRANSACTIONRESPONSE']._serialized_start=3088
+  _globals['_ENDTRANSACTIONRESPONSE']._serialized_end=3157
+  _globals['_LOGSERVICE']._serialized_start=3551
+  _globals['_LOGSERVICE']._serialized_end=4097
 # @@protoc_insertion_point(module_scope)

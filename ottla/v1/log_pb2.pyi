@@ -392,7 +392,13 @@ class StreamProduceRequest(_message.Message):
 
     CORRELATION_ID_FIELD_NUMBER: _builtins.int
     REQUEST_FIELD_NUMBER: _builtins.int
+    SEND_KEEPALIVES_FIELD_NUMBER: _builtins.int
     correlation_id: _builtins.int
+    send_keepalives: _builtins.bool
+    """For the next minute, the node also sends an empty response with correlation_id 0 every 3 s. Send this ahead of large
+    requests. On a slow link, an HTTP/2 ping would wait behind them and time out, but a client that hears from the node
+    sends none.
+    """
     @_builtins.property
     def request(self) -> Global___ProduceRequest: ...
     def __init__(
@@ -400,10 +406,11 @@ class StreamProduceRequest(_message.Message):
         *,
         correlation_id: _builtins.int = ...,
         request: Global___ProduceRequest | None = ...,
+        send_keepalives: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["correlation_id", b"correlation_id", "request", b"request"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["correlation_id", b"correlation_id", "request", b"request", "send_keepalives", b"send_keepalives"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -16,6 +16,8 @@ from ottla.wire.errors import WireError
 from ottla.wire.messages.metadata import MetadataRequest, MetadataResponse
 
 TIMEOUT_S = 3.0
+SLOW_TIMEOUT_S = 15.0
+"""For a second attempt, if no address has answered. A login over a long link takes eight round trips."""
 RETRY_PAUSE_S = 0.25
 METADATA_VERSION = 2
 
@@ -40,7 +42,7 @@ async def wait_for_grpc_listeners(bootstrap: str, timeout_s: float) -> str:
         await asyncio.sleep(RETRY_PAUSE_S)
 
 
-async def grpc_listeners(bootstrap: str) -> str:
+async def grpc_listeners(bootstrap: str, timeout_s: float = TIMEOUT_S) -> str:
     """Return the gRPC addresses for Kafka addresses. An address that is not a Kafka listener is taken as a gRPC
     address.
 
@@ -49,9 +51,10 @@ async def grpc_listeners(bootstrap: str) -> str:
     addresses: list[str] = []
     silent: list[str] = []
     problems: list[str] = []
+    has_timed_out = False
     for address in (part.strip() for part in bootstrap.split(",") if part.strip()):
         try:
-            async with asyncio.timeout(TIMEOUT_S):
+            async with asyncio.timeout(timeout_s):
                 listener, cluster_id = await _resolve(address)
         except (ConnectionResetError, BrokenPipeError, ssl.SSLError):
             # A gRPC listener with TLS ends connections that do not announce HTTP/2.
@@ -60,8 +63,9 @@ async def grpc_listeners(bootstrap: str) -> str:
             # Something listens there, but has ended the TLS handshake.
             problems.append(f"{address}: {error}")
         except OSError as error:
-            silent.append(f"{address}: {error.strerror or error}")
-        except (WireError, TimeoutError, asyncio.IncompleteReadError, struct.error, ValueError):
+            has_timed_out |= isinstance(error, TimeoutError)
+            silent.append(f"{address}: {error.strerror or str(error) or 'no response in time'}")
+        except (WireError, asyncio.IncompleteReadError, struct.error, ValueError):
             addresses.append(address)
         else:
             if problem := await _grpc_problem(listener.address, cluster_id):
@@ -72,6 +76,8 @@ async def grpc_listeners(bootstrap: str) -> str:
         return ",".join(addresses)
     if problems:
         raise NoBrokerError(problems[0])
+    if has_timed_out and timeout_s < SLOW_TIMEOUT_S:
+        return await grpc_listeners(bootstrap, SLOW_TIMEOUT_S)
     raise _NotListeningError(f"no broker responds ({'; '.join(silent)})")
 
 

@@ -50,6 +50,10 @@ MAX_PARTITIONS = 200
 """The limit of one call of Read."""
 KEEPALIVE_MS, SILENCE_S = 1000, 3.0
 """The node responds every second, so three seconds of silence mean that it hangs."""
+SILENCE_MAX_S = 60.0
+"""A large response may take longer on a slow link. So the limit doubles after each silence, until the table has caught
+up.
+"""
 RETRY_S, MAX_BACKOFF_S = 0.25, 5.0
 RETENTION_CHECK_S = 10.0
 OUT_OF_RANGE = (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.POSITION_OUT_OF_RANGE, ErrorCode.INCONSISTENT_TOPIC_ID)
@@ -73,6 +77,7 @@ class TableReader:
         self._permanent_error: BaseException | None = None
         self._retention = Retention()
         self._backoff_s = 0.0
+        self._silence_s = SILENCE_S
         self._calls = 0
         self._caught_up_call = 0
         """The number of the last call that has caught up."""
@@ -218,11 +223,12 @@ class TableReader:
             keepalive_ms=KEEPALIVE_MS,
             max_response_bytes=MAX_MESSAGE_BYTES,
         )
-        stub: Any = MessagingServiceStub(self._view.channel(address))
-        stream = stub.Read(request)
+        stream = None
         try:
+            stub: Any = MessagingServiceStub(await self._view.connected_channel(address))
+            stream = stub.Read(request)
             while True:
-                response = await _next_response(stream, address)
+                response = await self._next_response(stream, address)
                 if not has_responded and self.problem is not None:
                     # Only now is it certain that the topic exists. Its settings may have changed during an outage.
                     await self._describe_retention()
@@ -238,7 +244,27 @@ class TableReader:
             if not (has_responded and isinstance(error, AuthenticationError)):
                 raise error from None
         finally:
-            stream.cancel()
+            if stream is not None:
+                stream.cancel()
+
+    async def _next_response(self, stream: Any, address: str) -> pb.ReadResponse:
+        """Raises AioRpcError, and NoBrokerError if the stream hangs or ends."""
+        limit_s = self._silence_s
+        try:
+            async with asyncio.timeout(limit_s):
+                response = await stream.read()
+        except TimeoutError:
+            self._silence_s = min(2 * limit_s, SILENCE_MAX_S)
+            raise NoBrokerError(f"{address} has not responded for {limit_s:g} s") from None
+        except asyncio.CancelledError:
+            if cancelled_by_us():
+                raise
+            response = None
+        if not isinstance(response, pb.ReadResponse):
+            raise NoBrokerError(f"{address} has ended the stream")
+        if response.caught_up:
+            self._silence_s = SILENCE_S
+        return response
 
     def _apply(self, response: pb.ReadResponse, began_ms: int) -> None:
         self._filling.apply(self._topic, response)
@@ -251,22 +277,6 @@ class TableReader:
         elif isinstance(self.problem, NoBrokerError):
             self.problem = ClientError("it is still catching up")
         self._notify()
-
-
-async def _next_response(stream: Any, address: str) -> pb.ReadResponse:
-    """Raises AioRpcError, and NoBrokerError if the stream hangs or ends."""
-    try:
-        async with asyncio.timeout(SILENCE_S):
-            response = await stream.read()
-    except TimeoutError:
-        raise NoBrokerError(f"{address} has not responded for {SILENCE_S:g} s") from None
-    except asyncio.CancelledError:
-        if cancelled_by_us():
-            raise
-        response = None
-    if not isinstance(response, pb.ReadResponse):
-        raise NoBrokerError(f"{address} has ended the stream")
-    return response
 
 
 def error_of_call(address: str, error: grpc.aio.AioRpcError) -> ClientError:

@@ -121,6 +121,20 @@ async def test_a_stream_is_not_read_while_its_client_takes_no_responses() -> Non
     assert stream.write.call_count == count
 
 
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(("is_asked", "times_s"), [(False, [0]), (True, list(range(0, 61, 3)))])
+async def test_keepalives_come_on_request_and_for_a_minute(is_asked, times_s):
+    requests, now_s, written = [pb.StreamProduceRequest(send_keepalives=is_asked)], asyncio.get_running_loop().time, []
+
+    async def read():
+        return requests.pop() if requests else await asyncio.sleep(600)
+
+    began_s = now_s()
+    write = AsyncMock(side_effect=lambda response: written.append((round(now_s() - began_s), response.correlation_id)))
+    await produce().stream(ANYBODY, Mock(read=read, write=write))
+    assert written == [(time_s, 0) for time_s in times_s]
+
+
 def test_keys_and_values_can_be_text() -> None:
     records = [pb.Record(key_text="a", value_text="ä"), pb.Record(key=b"", value_text="")]
     [found], _ = asyncio.run(packed(pb.PartitionProduce(topic="t", records=records)))

@@ -38,6 +38,9 @@ DEFAULT_TIMEOUT_S = 30.0
 MAX_IN_FLIGHT = 256
 """Number of requests of one stream that may wait for replicas. Above it, the stream is not read."""
 
+KEEPALIVE_S, KEEPALIVES = 3.0, 20
+"""What a client gets for `send_keepalives`. They end by themselves, because a node may have many idle producers."""
+
 MAX_RECORDS_PER_STEP = 1000
 MAX_BYTES_PER_STEP = 64 << 10
 MAX_PARTITIONS_PER_STEP = 500
@@ -92,6 +95,7 @@ class GrpcProduce:
                 await session.drained()
                 answers.cancel()
         finally:
+            session.stop_keepalives()
             memory.release_all()
         if session.refusal is not None:
             raise session.refusal
@@ -174,6 +178,7 @@ class _StreamSession:
         self._has_responses = asyncio.Event()
         self._idle = asyncio.Event()
         self._in_flight = memory
+        self._keepalive: asyncio.TimerHandle | None = None
         self.refusal: InvalidRequestError | None = None
         """The error that ends the call, after all earlier requests are answered."""
 
@@ -194,6 +199,8 @@ class _StreamSession:
                 # The traceback refers to the request.
                 self.refusal = error.with_traceback(None)
                 return
+            if message.send_keepalives:
+                self._schedule_keepalives(KEEPALIVES)
             began_ns = perf_counter_ns()
             size = message.ByteSize()
             self._in_flight.count_request(size)
@@ -204,6 +211,23 @@ class _StreamSession:
                 await self._complete(message, results, size, began_ns)
             # The next request may not come for days.
             del message
+
+    def _schedule_keepalives(self, count: int) -> None:
+        self.stop_keepalives()
+        if count:
+            self._keepalive = asyncio.get_running_loop().call_later(KEEPALIVE_S, self._send_keepalive, count)
+
+    def _send_keepalive(self, count: int) -> None:
+        if not self._responses:
+            now_ns = perf_counter_ns()
+            self._responses.append((pb.StreamProduceResponse(), [], now_ns, now_ns))
+            self._has_responses.set()
+        self._schedule_keepalives(count - 1)
+
+    def stop_keepalives(self) -> None:
+        """Send no more keepalives."""
+        if self._keepalive is not None:
+            self._keepalive.cancel()
 
     async def _finish(
         self, message: pb.StreamProduceRequest, results: list[Produced], size: int, began_ns: int
