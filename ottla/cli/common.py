@@ -209,7 +209,7 @@ def print_lines(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Non
 
 
 @contextmanager
-def progress_bar(what: str, total: int) -> Iterator[Callable[[int], None]]:
+def progress_bar(what: str, total: float | None) -> Iterator[Callable[[float], None]]:
     """Show a progress bar on standard error, if it is a terminal. Yields a function that advances it."""
     from rich.progress import Progress
 
@@ -219,7 +219,7 @@ def progress_bar(what: str, total: int) -> Iterator[Callable[[int], None]]:
     with Progress(console=console, transient=True, disable=not console.is_terminal) as bar:
         task = bar.add_task(what, total=total)
 
-        def advance(count: int) -> None:
+        def advance(count: float) -> None:
             bar.advance(task, count)
 
         yield advance
@@ -262,13 +262,18 @@ def report_each(
 
 def parse_assignments(option: str, assignments: Sequence[str]) -> dict[str, str]:
     """Parse `key=value` arguments. Exits with usage help if one is invalid."""
-    values = {}
+    return dict(parse_pairs(option, assignments))
+
+
+def parse_pairs(option: str, assignments: Sequence[str]) -> list[tuple[str, str]]:
+    """Do the same as `parse_assignments` for an option whose keys may repeat."""
+    pairs = []
     for assignment in assignments:
         key, equals, value = assignment.partition("=")
         if not equals or not key:
             raise typer.BadParameter(f"{assignment!r} is not key=value", param_hint=option)
-        values[key.strip()] = value.strip()
-    return values
+        pairs.append((key.strip(), value.strip()))
+    return pairs
 
 
 def duration_s(text: str) -> float:

@@ -10,19 +10,65 @@ from functools import partial
 from pathlib import Path
 
 import aiofiles
+import webencodings
 
-CHUNK_BYTES = 1 << 16
+from ottla.client.errors import ClientError
+from ottla.common.wording import human_size
+
+CHUNK_BYTES = 1 << 19
+LINE_BYTES_MAX = 32 << 20
+"""Unless records may be larger."""
 
 
-async def lines(file: Path | None = None) -> AsyncIterator[bytes]:
-    """Yield each line of a file, or of standard input, without its LF, or its CRLF on Windows. Raises OSError."""
-    rest = b""
+class LineSplitter:
+    """Splits text as editors save it: a byte order mark names its encoding, and lines end with LF or CRLF. Without
+    such a mark, all other bytes stay as they are. Pure.
+    """
+
+    def __init__(self, name: str, max_bytes: int) -> None:
+        self._name = name
+        self._max_bytes = max_bytes
+        self._decoder = webencodings.IncrementalDecoder("utf-8", errors="surrogateescape")
+        self._unfinished = bytearray()
+        self.count = 0
+
+    def split(self, chunk: bytes) -> list[bytes]:
+        """Return the lines that a chunk completes. An empty one is the end. Raises ClientError."""
+        # The decoder would hold back a first line that is shorter than a mark.
+        is_final = not chunk or (self._decoder.encoding is None and len(chunk) < 3 and chunk.endswith(b"\n"))
+        try:
+            data = self._decoder.decode(chunk, is_final).encode(errors="surrogateescape")
+        except UnicodeDecodeError as error:
+            raise ClientError(
+                f"{self._name} begins as {error.encoding}, but is not after line {self.count}: save it as UTF-8"
+            ) from None
+        first, *lines = data.split(b"\n")
+        self._unfinished += first
+        if len(self._unfinished) > self._max_bytes:
+            raise ClientError(
+                f"line {self.count + 1} of {self._name} is longer than {human_size(self._max_bytes)}: put one record "
+                "on each line"
+            )
+        if lines:
+            lines[:], self._unfinished = [bytes(self._unfinished), *lines[:-1]], bytearray(lines[-1])
+        if not chunk and self._unfinished:
+            lines.append(bytes(self._unfinished))
+        self.count += len(lines)
+        return [line.removesuffix(b"\r") for line in lines]
+
+
+async def lines(
+    file: Path | None = None, max_bytes: int = LINE_BYTES_MAX, on_read: Callable[[int], None] = lambda _: None
+) -> AsyncIterator[list[bytes]]:
+    """Yield the lines of a file, or of standard input, as they arrive. Raises OSError and ClientError.
+
+    `on_read` is told the size of each chunk.
+    """
+    splitter = LineSplitter("standard input" if file is None else str(file), max_bytes)
     async for chunk in _standard_input() if file is None else _chunks(file):
-        *whole, rest = (rest + chunk).split(b"\n")
-        for line in whole:
-            yield line.removesuffix(b"\r") if sys.platform == "win32" else line
-    if rest:
-        yield rest
+        yield splitter.split(chunk)
+        on_read(len(chunk))
+    yield splitter.split(b"")
 
 
 async def _chunks(file: Path) -> AsyncIterator[bytes]:

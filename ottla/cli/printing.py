@@ -1,6 +1,8 @@
 """Formats records for `ottla consume`."""
 
 import re
+import sys
+from collections.abc import Sequence
 from typing import Any, BinaryIO
 
 from ottla.cli.terminal import for_output
@@ -24,13 +26,15 @@ class Printer:
         self._json = form == "json"
         self._parts = _parse(form)
 
-    def show(self, record: ConsumerRecord) -> None:
-        """Print a record and flush, because another program may read the output."""
+    def show(self, records: Sequence[ConsumerRecord]) -> None:
+        """Print records and flush, because another program may read the output."""
         if self._json:
-            self._out.write(encode(record) + b"\n")
+            self._out.writelines(encode(record) + b"\n" for record in records)
         else:
-            parts = (part if isinstance(part, bytes) else for_output(part(record)) for part in self._parts)
-            self._out.write(b"".join(parts))
+            escaped = for_output if sys.stdout.isatty() else bytes
+            self._out.writelines(
+                part if isinstance(part, bytes) else escaped(part(record)) for record in records for part in self._parts
+            )
         self._out.flush()
 
 
@@ -43,7 +47,7 @@ def _parse(form: str) -> list[Any]:
         parts.append(_ESCAPES[text] if text in _ESCAPES else _FIELD_VALUES[text])
         position = match.end()
     parts.append(_plain(form[position:]))
-    return parts
+    return [part for part in parts if part]
 
 
 def _plain(text: str) -> bytes:

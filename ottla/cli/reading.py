@@ -1,19 +1,26 @@
 """Reads topics for `ottla consume`: start, end and filters."""
 
+import asyncio
+import math
 import re
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+import signal
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
+from typing import Any, NamedTuple
+
+import typer
 
 from ottla.cli.terminal import echo
 from ottla.client.consumer import FOREVER_S, Consumer
 from ottla.client.errors import ClientError, UnreadableRecordsError
+from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets, offsets_of
 from ottla.client.offsets import IsolationLevel, OffsetSpec
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.client.security.client_config import has_claim_check_url
 from ottla.common.wording import counted
 
-POLL_S = 0.1
-"""A poll that reaches the end over markers or aborted records returns only after this time."""
+POLL_RECORDS = 500
 
 # "earliest", "latest", an offset, -N for the last N, ("timestamp", milliseconds)
 Start = Any
@@ -33,7 +40,9 @@ class Filter:
         return self._pattern is None or self._pattern.search(record.value or b"") is not None
 
 
-async def poll_readable(consumer: Consumer, timeout_s: float, max_records: int) -> list[ConsumerRecord]:
+async def poll_readable(
+    consumer: Consumer, timeout_s: float, max_records: int, on_skip: Callable[[int], None] = lambda _: None
+) -> list[ConsumerRecord]:
     """Poll, and skip the records that cannot be read. Standard error names their offsets and the reason."""
     while True:
         try:
@@ -42,74 +51,85 @@ async def poll_readable(consumer: Consumer, timeout_s: float, max_records: int) 
             offsets = f"{error.offset} to {error.next_offset - 1} of {error.topic}-{error.partition}"
             echo(f"ottla: skipped the offsets {offsets}, which cannot be read: {error.reason}", err=True)
             consumer.seek((error.topic, error.partition), error.next_offset)
+            on_skip(error.next_offset - error.offset)
 
 
-async def read_with_group(
-    bootstrap: str,
-    topic: str,
-    group: str,
-    matches: Filter,
-    max_messages: int | None,
-    *,
-    isolation_level: IsolationLevel,
-    show: Callable[[ConsumerRecord], None],
-) -> None:
-    """Show the records of a group member's partitions, and commit them. Raises OttlaError."""
-    async with Consumer(
-        bootstrap,
-        group_id=group,
-        isolation_level=isolation_level,
-        max_block_s=5.0,
-        resolve_claim_checks=has_claim_check_url(),
-    ) as consumer:
-        await consumer.subscribe([topic])
-        left = max_messages
-        while left != 0:
-            # One at a time, so that only records that were shown are committed.
-            for record in await poll_readable(consumer, FOREVER_S, 1):
-                if matches(record):
-                    show(record)
-                    left = None if left is None else left - 1
+@contextmanager
+def cancelled_by_sigterm() -> Iterator[None]:
+    """Cancel the current task at SIGTERM, as Ctrl-C does, so that its consumer commits. A second one ends the process,
+    even while a write to standard output blocks the event loop.
+    """
+    task, loop = asyncio.current_task(), asyncio.get_running_loop()
+    assert task is not None
+
+    def cancel(*_: object) -> None:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        loop.call_soon_threadsafe(task.cancel)
+
+    earlier = signal.signal(signal.SIGTERM, cancel)
+    try:
+        yield
+    except asyncio.CancelledError:
+        if signal.getsignal(signal.SIGTERM) is cancel:
+            raise
+        raise typer.Exit(128 + signal.SIGTERM) from None
+    finally:
+        signal.signal(signal.SIGTERM, earlier)
 
 
-async def read(
-    bootstrap: str,
-    topic: str,
-    *,
-    partitions: Sequence[int] | None,
-    start: Start,
-    matches: Filter,
-    max_messages: int | None,
-    exit_at_end: bool,
-    isolation_level: IsolationLevel,
-    show: Callable[[ConsumerRecord], None],
-) -> None:
-    """Show records until `max_messages`, or with `exit_at_end` up to the current end. Raises OttlaError."""
-    async with Consumer(
-        bootstrap, isolation_level=isolation_level, max_block_s=5.0, resolve_claim_checks=has_claim_check_url()
-    ) as consumer:
-        topic_partitions = await _chosen(consumer, topic, partitions)
-        ends = {
-            partition: listed.offset
-            for partition, listed in (
-                await consumer.offsets(dict.fromkeys(topic_partitions, OffsetSpec.LATEST))
-            ).items()
-        }
-        begins = await _start_offsets(consumer, topic_partitions, start, ends)
-        consumer.assign(topic_partitions)
-        for partition, offset in begins.items():
-            consumer.seek(partition, offset)
-        left = max_messages
-        while left is None or left > 0:
-            if exit_at_end and _at_end(consumer, begins, ends):
-                return
-            for record in await poll_readable(consumer, POLL_S, 500 if left is None else min(500, left)):
-                if matches(record) and left != 0:
-                    show(record)
-                    left = None if left is None else left - 1
+class Reading(NamedTuple):
+    """Which records to show. With a group, `partitions` and `start` are not used."""
+
+    topic: str
+    group: str
+    partitions: Sequence[int]
+    start: Start
+    matches: Filter
+    max_messages: int | None
+    exits_at_end: bool
+    isolation_level: IsolationLevel
+
+    async def show_records(self, bootstrap: str, show: Callable[[Sequence[ConsumerRecord]], None]) -> None:
+        """Show records until `max_messages`, or up to the current end. Raises OttlaError."""
+        skipped: list[int] = []
+        consumer = Consumer(
+            bootstrap,
+            group_id=self.group or None,
+            isolation_level=self.isolation_level,
+            max_block_s=5.0,
+            resolve_claim_checks=has_claim_check_url(),
+            # An export must not pass over records that are deleted while it runs.
+            auto_offset_reset="error" if self.exits_at_end and not self.group else "earliest",
+        )
+        with cancelled_by_sigterm() if self.group else nullcontext():
+            async with consumer:
+                await self._begin(consumer)
+                ends = await EndOffsets.of(consumer) if self.exits_at_end else None
+                left = self.max_messages or math.inf
+                while left and not (ends is not None and await ends.are_reached()):
+                    timeout_s = FOREVER_S if ends is None else END_POLL_S
+                    polled = await poll_readable(consumer, timeout_s, int(min(left, POLL_RECORDS)), skipped.append)
+                    show(records := list(filter(self.matches, polled)))
+                    left -= len(records)
+        if skipped and self.exits_at_end:
+            raise ClientError(f"the output is not whole: {counted(sum(skipped), 'offset')} could not be read")
+
+    async def _begin(self, consumer: Consumer) -> None:
+        if self.group:
+            await consumer.subscribe([self.topic])
+            return
+        offsets = await _start_offsets(consumer, await _chosen(consumer, self.topic, self.partitions), self.start)
+        _read_from(consumer, offsets)
 
 
-async def _chosen(consumer: Consumer, topic: str, partitions: Sequence[int] | None) -> list[TopicPartition]:
+def _read_from(consumer: Consumer, offsets: Mapping[TopicPartition, int]) -> None:
+    consumer.assign(())
+    consumer.assign(offsets)
+    for partition, offset in offsets.items():
+        consumer.seek(partition, offset)
+
+
+async def _chosen(consumer: Consumer, topic: str, partitions: Sequence[int]) -> list[TopicPartition]:
     known = await consumer.partitions_of(topic)
     if not partitions:
         return known
@@ -122,32 +142,46 @@ async def _chosen(consumer: Consumer, topic: str, partitions: Sequence[int] | No
 
 
 async def _start_offsets(
-    consumer: Consumer, topic_partitions: Sequence[TopicPartition], start: Start, ends: Mapping[TopicPartition, int]
+    consumer: Consumer, partitions: Sequence[TopicPartition], start: Start
 ) -> dict[TopicPartition, int]:
+    ends = await offsets_of(consumer, partitions, OffsetSpec.LATEST)
     if start == "latest":
-        return dict(ends)
-    earliest = {
-        partition: listed.offset
-        for partition, listed in (await consumer.offsets(dict.fromkeys(topic_partitions, OffsetSpec.EARLIEST))).items()
-    }
+        return ends
+    earliest = await offsets_of(consumer, partitions, OffsetSpec.EARLIEST)
     if start == "earliest":
         return earliest
     if isinstance(start, tuple):
-        at_time = await consumer.offsets({partition: int(start[1]) for partition in topic_partitions})
-        return {
-            partition: at_time[partition].offset if at_time[partition].offset >= 0 else ends[partition]
-            for partition in topic_partitions
-        }
+        at_time = await offsets_of(consumer, partitions, int(start[1]))
+        return {partition: offset if offset >= 0 else ends[partition] for partition, offset in at_time.items()}
     if start < 0:
-        return {partition: max(earliest[partition], ends[partition] + start) for partition in topic_partitions}
-    for partition in topic_partitions:
+        return await _offsets_of_last(consumer, -start, earliest, ends)
+    for partition in partitions:
         if not earliest[partition] <= start <= ends[partition]:
             raise ClientError(
                 f"offset {start} of {partition.topic}-{partition.partition} is out of range: "
                 f"the earliest offset is {earliest[partition]} and the latest is {ends[partition]}"
             )
-    return {partition: int(start) for partition in topic_partitions}
+    return dict.fromkeys(partitions, int(start))
 
 
-def _at_end(consumer: Consumer, begins: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]) -> bool:
-    return all((consumer.position(partition) or begins[partition]) >= end for partition, end in ends.items())
+async def _offsets_of_last(
+    consumer: Consumer, count: int, earliest: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int]:
+    """Return where the last records begin. Transactions and compaction leave offsets without a record, so this reads
+    ever more of each partition's end.
+    """
+    starts, span = dict(earliest), count
+    searched = [partition for partition in ends if ends[partition] - earliest[partition] > count]
+    while searched:
+        begins = {partition: max(ends[partition] - span, earliest[partition]) for partition in searched}
+        found = {partition: deque[int](maxlen=count) for partition in searched}
+        _read_from(consumer, begins)
+        reading = EndOffsets(consumer, {partition: ends[partition] for partition in searched})
+        while not await reading.are_reached():
+            for record in await poll_readable(consumer, END_POLL_S, POLL_RECORDS):
+                if record.offset < ends[partition := TopicPartition(record.topic, record.partition)]:
+                    found[partition].append(record.offset)
+        starts |= {partition: offsets[0] for partition, offsets in found.items() if len(offsets) == count}
+        searched = [each for each in searched if len(found[each]) < count and begins[each] > earliest[each]]
+        span *= 4
+    return starts

@@ -12,7 +12,6 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import Topic
-from ottla.cli.lines import lines
 from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, time_ms
 from ottla.common.wording import counted
@@ -22,7 +21,11 @@ Tombstones = Annotated[
 ]
 KeySeparator = Annotated[
     str,
-    typer.Option("--key-separator", "-k", help="Separates key and value: with ':', a:b has the key a and the value b."),
+    typer.Option(
+        "--key-separator",
+        "-k",
+        help="Separates key and value: with ':', a:b has the key a and the value b. '\\t' is a tab.",
+    ),
 ]
 Group = Annotated[
     str,
@@ -49,11 +52,21 @@ Isolation = Annotated[
 ]
 From = Annotated[
     str,
-    typer.Option("--offset", "-o", help="Where to start: earliest, latest, an offset, or -N for the last N offsets."),
+    typer.Option(
+        "--offset",
+        "-o",
+        help="Where to start: earliest, latest, an offset, or -N for the last N records of each partition.",
+    ),
 ]
-# The maximum number of unacknowledged records.
-PENDING_MAX = 10_000
-MAX_WAIT_S = 2.0
+Records = Annotated[
+    Path | None,
+    typer.Option(
+        metavar="FILE", help="Import what `ottla consume --json` prints, from a file or - for standard input."
+    ),
+]
+KeepPartitions = Annotated[
+    bool, typer.Option("--keep-partitions", help="With --records: use each line's partition, not that of its key.")
+]
 
 
 class Codec(StrEnum):
@@ -75,6 +88,8 @@ def produce(
     file: Annotated[
         Path | None, typer.Option("--file", "-f", help="Read the lines of this file instead of standard input.")
     ] = None,
+    records: Records = None,
+    keep_partitions: KeepPartitions = False,
     key_separator: KeySeparator = "",
     partition: Annotated[
         int | None, typer.Option("--partition", "-p", help="The partition to write to. Default: chosen by the key.")
@@ -92,83 +107,46 @@ def produce(
 ) -> None:
     """Send records to a topic, from the arguments, a file or standard input (one record per line).
 
-    Examples: ottla produce orders one two; echo 'apple:one' | ottla produce orders -k :
+    Examples: ottla produce orders one two; echo 'apple:one' | ottla produce orders -k :; ottla produce orders --records
+    orders.jsonl
 
     With --json, prints topic, partition and offset of every record.
     """
+    from ottla.cli.line_formats import PlainLines, RecordLines, unescaped
+    from ottla.cli.producing import LineProducer
     from ottla.client.producer import Producer
 
     if acks not in ("all", "leader", "none"):
         raise typer.BadParameter("all, leader or none", param_hint="--acks")
-    if values and file:
-        raise typer.BadParameter("give values or --file, not both")
-    headers = [(key, value.encode()) for key, value in common.parse_assignments("--header", header or []).items()]
+    if sum(map(bool, (values, file, records))) > 1:
+        raise typer.BadParameter("give only one of values, --file and --records")
+    if records and (key_separator or header or tombstones or partition is not None):
+        raise typer.BadParameter(
+            "the lines of --records have their own keys, headers and partitions: omit -k, -H, -Z and -p"
+        )
+    if keep_partitions and not records:
+        raise typer.BadParameter("it needs --records", param_hint="--keep-partitions")
+    headers = tuple((key, os.fsencode(value)) for key, value in common.parse_pairs("--header", header or []))
+    plain = PlainLines(unescaped(key_separator), partition, headers, tombstones)
+    parse = RecordLines(topic, keep_partitions).parse if records else plain.parse
+    file = None if str(records or file) == "-" else records or file
 
     async def work() -> int:
-        import asyncio
-
-        sent = 0
         settings: Any = {"acks": acks, "compression": compression.value, "max_block_s": max_block}
         async with Producer(bootstrap, **settings) as producer:
             await producer.partitions_for(topic)
-            pending: asyncio.Queue[Any] = asyncio.Queue(PENDING_MAX)
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(_settle(producer, pending, json))
-                async for line in _arguments(values) if values else lines(file):
-                    key, value = _split(line, key_separator, sent)
-                    delivery = await producer.send(
-                        topic,
-                        None if tombstones and not value else value,
-                        key=key,
-                        partition=partition,
-                        headers=headers,
-                    )
-                    await pending.put(delivery)
-                    sent += 1
-                await pending.put(None)
-        return sent
+            lines = LineProducer(producer, topic, parse, prints_offsets=json)
+            if records and file is not None and file.is_file():
+                await lines.check(file)
+            return await lines.send(_arguments(values) if values else lines.read(file))
 
     sent = common.run(work())
     if not json:
         echo(f"sent {counted(sent, 'record')} to {topic}", err=True)
 
 
-async def _arguments(values: list[str]) -> AsyncIterator[bytes]:
-    for value in values:
-        yield os.fsencode(value)
-
-
-async def _settle(producer: Any, pending: Any, json: bool) -> None:
-    """Wait for deliveries until the queue contains None."""
-    while (delivery := await pending.get()) is not None:
-        await _await_delivery(producer, delivery)
-        metadata = await delivery
-        if json:
-            echo(f'{{"topic":"{metadata.topic}","partition":{metadata.partition},"offset":{metadata.offset}}}')
-
-
-async def _await_delivery(producer: Any, delivery: Any) -> None:
-    """Wait for a delivery. If it takes long, print the reason once."""
-    from ottla.common.concurrency import wait_for_futures
-
-    if delivery.done():
-        return
-    done, _ = await wait_for_futures([delivery.batch.done], timeout_s=MAX_WAIT_S)
-    if not done:
-        echo(f"ottla: waiting for acknowledgement: {producer.trouble or 'no response yet'}", err=True)
-
-
-def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, bytes]:
-    if not separator:
-        return None, line
-    key, delimiter, value = line.partition(separator.encode())
-    if not delimiter:
-        sent = f"The {counted(before, 'line before it was', 'lines before it were')}" if before else "Nothing was"
-        common.fail(
-            f"line {before + 1}, {line[:60].decode(errors='replace')!r}, has no key separator {separator!r}. "
-            f"{sent} sent. Omit --key-separator to send records without keys"
-        )
-    return key, value
+async def _arguments(values: list[str]) -> AsyncIterator[list[bytes]]:
+    yield [os.fsencode(value) for value in values]
 
 
 def consume(
@@ -182,7 +160,9 @@ def consume(
     max_messages: Annotated[
         int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
     ] = None,
-    exit_at_end: Annotated[bool, typer.Option("--exit", "-e", help="Stop at the end of the topic.")] = False,
+    exit_at_end: Annotated[
+        bool, typer.Option("--exit", "-e", help="Stop at the end of the topic. Fail if records had to be skipped.")
+    ] = False,
     group: Group = "",
     key: Annotated[str, typer.Option("--key", help="Only records with this key.")] = "",
     grep: Grep = "",
@@ -196,17 +176,15 @@ def consume(
     Examples: ottla consume orders --from-beginning -e; ottla consume orders -o -10 -f '%o %k %v\\n'
     """
     from ottla.cli.printing import Printer
-    from ottla.cli.reading import Filter, read, read_with_group
+    from ottla.cli.reading import Filter, Reading
 
     if sum((from_beginning or bool(group), bool(offset), bool(timestamp))) > 1:
         raise typer.BadParameter(
             "--offset and --timestamp cannot be combined with each other, with --from-beginning or with --group; "
             "`ottla groups reset-offsets` moves a group"
         )
-    if group and (partition or exit_at_end):
-        raise typer.BadParameter(
-            "--group cannot be combined with --partition or --exit; use -n to stop after a number of records"
-        )
+    if group and partition:
+        raise typer.BadParameter("--group cannot be combined with --partition: the group assigns the partitions")
     start = "earliest" if from_beginning else _start(offset, timestamp)
     try:
         printer = Printer(sys.stdout.buffer, "json" if json else format_)
@@ -216,26 +194,8 @@ def consume(
         record_filter = Filter(key, grep)
     except re.error as error:
         raise typer.BadParameter(f"{grep!r}: {error}", param_hint="--grep") from None
-    if group:
-        common.run(
-            read_with_group(
-                bootstrap, topic, group, record_filter, max_messages, isolation_level=isolation_level, show=printer.show
-            )
-        )
-        return
-    common.run(
-        read(
-            bootstrap,
-            topic,
-            partitions=partition,
-            start=start,
-            matches=record_filter,
-            max_messages=max_messages,
-            exit_at_end=exit_at_end,
-            isolation_level=isolation_level,
-            show=printer.show,
-        )
-    )
+    reading = Reading(topic, group, partition or (), start, record_filter, max_messages, exit_at_end, isolation_level)
+    common.run(reading.show_records(bootstrap, printer.show))
 
 
 def _start(offset: str, timestamp: str) -> Any:

@@ -14,6 +14,7 @@ from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import ClientError, ClosedError, NoBrokerError
+from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets
 from ottla.client.fetching.last_poll import LastPoll
 from ottla.client.fetching.partition_reader import REFRESH_PAUSE_S, PartitionReader, PartitionRecords, Reset, Start
 from ottla.client.group_member import GroupMembership
@@ -524,16 +525,29 @@ class Consumer:
         """
         return self.last_poll.watch_loop(self._all_records())
 
-    async def _all_records(self) -> AsyncIterator[ConsumerRecord]:
-        while True:
-            for record in await self.poll_for_loop():
+    def until_end(self) -> AsyncIterator[ConsumerRecord]:
+        """Yield records as a loop over the consumer does, and stop when it has read what was there at the beginning.
+
+        Some newer records may come, too. With a subscription, it also waits until the group has committed the
+        partitions of its other members. It does not wait for paused partitions.
+        """
+        return self.last_poll.watch_loop(self._all_records(until_end=True))
+
+    async def _all_records(self, *, until_end: bool = False) -> AsyncIterator[ConsumerRecord]:
+        ends = await EndOffsets.of(self) if until_end else None
+        while (records := await self.poll_for_loop(ends)) is not None:
+            for record in records:
                 yield record
 
-    async def poll_for_loop(self) -> Iterator[ConsumerRecord]:
-        """Internal: return the records that a loop gets until it must poll again. Any thread may iterate."""
-        while not (polled := await self.poll(timeout_s=FOREVER_S, max_records=1)):
-            pass
-        return self._until_poll_is_due(self._reader.records_from(polled[0]), asyncio.get_running_loop().time)
+    async def poll_for_loop(self, ends: EndOffsets | None) -> Iterator[ConsumerRecord] | None:
+        """Internal: return the records that a loop gets until it must poll again, or None at the ends. Any thread may
+        iterate.
+        """
+        self.last_poll.note(())
+        while ends is None or not await ends.are_reached():
+            if polled := await self.poll(FOREVER_S if ends is None else END_POLL_S, max_records=1):
+                return self._until_poll_is_due(self._reader.records_from(polled[0]), asyncio.get_running_loop().time)
+        return None
 
     def _until_poll_is_due(
         self, records: Iterable[ConsumerRecord], now: Callable[[], float]

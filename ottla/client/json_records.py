@@ -1,8 +1,7 @@
-"""Records as JSON lines: the format of `ottla consume --json` and of test data."""
+"""Records as JSON lines: the format of `ottla consume --json`, of `ottla produce --records` and of test data."""
 
 import base64
-import binascii
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
@@ -37,39 +36,41 @@ def encode(record: ConsumerRecord) -> bytes:
     )
 
 
-def decode(line: bytes | str, topic: str | None = None) -> JsonRecord:
-    """Decode a line.
+def decode(line: bytes | str, default_topic: str = "") -> JsonRecord:
+    """Decode a line, and ignore its offset. Raises ClientError for an invalid line.
 
-    A value may be any JSON; anything but a string is sent as JSON. Raises ClientError for an invalid line.
-
-    Args:
-        topic: The target topic; None: the line's own. Offsets are ignored.
+    A value may be any JSON; anything but a string is sent as JSON, with the digits of its numbers.
     """
     try:
-        decoded = msgspec.json.decode(line, type=_JsonLine)
-        name = topic or decoded.topic
-        if not name:
-            raise ClientError(f"the line {_line_excerpt(line)} has no topic")
+        decoded = _DECODER.decode(line)
+        if decoded.masked:
+            raise ValueError("it is masked, so it lacks the stored bytes; export the topic with `ottla consume --json`")
+        if not (decoded.topic or default_topic):
+            raise ValueError("it has no topic")
         return JsonRecord(
-            name,
+            decoded.topic or default_topic,
             _bytes(decoded.value),
             _bytes(decoded.key),
             decoded.partition,
             decoded.timestamp_ms,
-            tuple((key, _bytes(value)) for key, value in decoded.headers),
+            tuple((key, _bytes(value)) for key, value in decoded.headers) if decoded.headers else (),
         )
-    except (msgspec.DecodeError, binascii.Error) as error:
-        raise ClientError(f"the line {_line_excerpt(line)} is not a record: {error}") from None
+    except (msgspec.DecodeError, ValueError, TypeError, RecursionError) as error:
+        raise ClientError(f"{_line_excerpt(line)} is not a record: {error}") from None
 
 
-class _JsonLine(msgspec.Struct, forbid_unknown_fields=True):
+class _JsonLine(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     value: Any
     key: Any = None
     topic: str = ""
     partition: int | None = None
     offset: int = -1
-    timestamp_ms: int | None = None
-    headers: list[tuple[str, Any]] = []
+    timestamp_ms: Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)] | None = None
+    headers: tuple[tuple[str, Any], ...] = ()
+    masked: bool = False
+
+
+_DECODER = msgspec.json.Decoder(_JsonLine, float_hook=msgspec.Raw)
 
 
 def _line_excerpt(line: bytes | str) -> str:

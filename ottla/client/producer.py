@@ -112,7 +112,7 @@ class Producer(RecordAccumulator):
         """Internal: what is pending if the program ends without `stop`."""
         self.is_traced = True
         """Whether `send` adds the current trace context."""
-        self.stores_large_values = bool(self._values.url)
+        self.stores_large_values = bool(self.values.url)
         """Whether `send` replaces a value that is too large for its topic with a claim check."""
 
     @property

@@ -71,12 +71,17 @@ class RecordAccumulator:
         self._delayed = DelayedSender(view, self._background, self.unreported, settings.delivery_timeout_s)
         self._delayed.on_finished.add(self._finished)
         self._sticky = StickyPartitioner(self._sender, rng)
-        self._values = ValueStore(view.config)
+        self.values = ValueStore(view.config)
+        """Internal: where large values are stored."""
 
     @cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
         # In Python 3.11, each lookup is a system call.
         return asyncio.get_running_loop()
+
+    def largest_value(self, topic: str) -> int:
+        """Internal: return the size in bytes that an uncompressed value of a known topic can have."""
+        return max(self._view.topics[topic].max_message_bytes, self.values.max_bytes if self.values.url else 0)
 
     def may_be_too_large(self, topic: str, size: int) -> bool:
         """Internal: return False if a record is known to fit into its topic."""
@@ -89,7 +94,7 @@ class RecordAccumulator:
         """Internal: return the value and headers to send, with a claim check if they need one. Raises like `send`."""
         await self.partitions_for(topic)
         if value and self.may_be_too_large(topic, self.checked_size(key, value, headers)):
-            return await self._values.upload(topic, value, headers)
+            return await self.values.upload(topic, value, headers)
         return value, headers
 
     async def _wait_until_fits(self, topic: str, partition: int | None, size: int) -> None:

@@ -242,7 +242,8 @@ class Cluster:
             ClientError: A line is invalid. The message names the first one.
         """
         lines = Path(file).read_bytes().splitlines()
-        records = [decode(line, topic) for line in lines if line.strip()]
+        decoded = (decode(line, topic or "") for line in lines if line.strip())
+        records = [record._replace(topic=topic or record.topic) for record in decoded]
         self._thread.run(self._clients.send(records))
         return len(records)
 

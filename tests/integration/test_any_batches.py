@@ -88,9 +88,9 @@ class Node:
                     wait.record_obstacle(error.read().decode())
             time.sleep(wait.pause_s)
 
-    def command(self, line: str) -> tuple[bytes, str]:
+    def command(self, line: str, *, fails: bool = False) -> tuple[bytes, str]:
         result = CliRunner().invoke(program, line.split(), env={"OTTLA_BOOTSTRAP": self.bootstrap})
-        assert result.exit_code == 0, (line, result.exception, result.stderr)
+        assert result.exit_code == fails, (line, result.exception, result.stderr)
         return result.stdout_bytes, result.stderr
 
     def fetch(self, topic: str) -> bytes:
@@ -295,13 +295,14 @@ def check_commands(node: Node, topic: Topic) -> None:
         return base64.b64decode(field["base64"]) if isinstance(field, dict) else field and field.encode()
 
     for options in ("--exit", f"--group {topic.name}-command -n {len(topic.records)}"):
-        lines, errors = node.command(f"consume {topic.name} --from-beginning --json {options}")
+        fails = options == "--exit" and bool(topic.undecodable)
+        lines, errors = node.command(f"consume {topic.name} --from-beginning --json {options}", fails=fails)
         printed = [json.loads(line) for line in lines.splitlines()]
         assert [(line["timestamp_ms"], as_bytes(line["value"]) or b"") for line in printed] == [
             (record.timestamp_ms, record.value or b"") for record in topic.records
         ]
         assert errors.count("skipped the offsets") == len(topic.undecodable)
-    node.command(f"consume {topic.name} --from-beginning --exit --format %T%k%v%h")
+    node.command(f"consume {topic.name} --from-beginning --exit --format %T%k%v%h", fails=bool(topic.undecodable))
     node.command(f"offsets {topic.name} --timestamp {wall_ms()}")
 
 

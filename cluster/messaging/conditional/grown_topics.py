@@ -25,6 +25,7 @@ def require_original_partitions(image: MetadataImage, topic: str, known_partitio
         # An uncommitted attempt from before the growth may be on a replica that becomes the leader.
         raise InvalidRequestError(
             f"{topic} has gained partitions ({found.original_partitions} at first, now {len(found.partitions)}), so a "
-            "key's records may lie in two of them: use a new topic, or let all readers and writers of the key name "
+            "key's records may lie in two of them: "
+            f"move to a new topic with `ottla topics copy {topic} NEW`, or let all readers and writers of the key name "
             "the partition that has its earlier records. If this is a retry, an earlier attempt may have been stored"
         )

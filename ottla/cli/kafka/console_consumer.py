@@ -4,6 +4,7 @@ import argparse
 import random
 import re
 import sys
+from contextlib import nullcontext
 from typing import Any
 
 import typer
@@ -12,14 +13,14 @@ from ottla.cli.kafka.auto_create import create_if_missing
 from ottla.cli.kafka.options import (
     FILE,
     IGNORED,
-    TRUE,
+    is_true,
     perform,
     properties,
     property_file,
     simple_class_name,
     tool_parser,
-    unescaped,
 )
+from ottla.cli.line_formats import unescaped
 from ottla.cli.terminal import echo, for_output
 from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord
@@ -91,7 +92,7 @@ def kafka_console_consumer(context: typer.Context) -> None:
 
 
 async def _consume(listeners: str, args: argparse.Namespace, settings: Any) -> int:
-    from ottla.cli.reading import poll_readable
+    from ottla.cli.reading import cancelled_by_sigterm, poll_readable
     from ottla.client.consumer import Consumer
     from ottla.client.security.client_config import has_claim_check_url
 
@@ -99,19 +100,20 @@ async def _consume(listeners: str, args: argparse.Namespace, settings: Any) -> i
         await create_if_missing(listeners, args.topic)
     count = 0
     try:
-        async with Consumer(listeners, resolve_claim_checks=has_claim_check_url(), **settings) as consumer:
-            await _start_consuming(consumer, args, settings["group_id"])
-            timeout_s = args.timeout_ms / 1000 if args.timeout_ms else 3600.0
-            while args.max_messages is None or count < args.max_messages:
-                room = 500 if args.max_messages is None else args.max_messages - count
-                records = await poll_readable(consumer, timeout_s, min(room, 500))
-                if not records and args.timeout_ms:
-                    break
-                for record in records:
-                    if args.formatter != NO_OP_FORMATTER:
-                        sys.stdout.buffer.write(for_output(formatted(record, args.property)))
-                    count += 1
-                sys.stdout.buffer.flush()
+        with cancelled_by_sigterm() if settings["group_id"] else nullcontext():
+            async with Consumer(listeners, resolve_claim_checks=has_claim_check_url(), **settings) as consumer:
+                await _start_consuming(consumer, args, settings["group_id"])
+                timeout_s = args.timeout_ms / 1000 if args.timeout_ms else 3600.0
+                while args.max_messages is None or count < args.max_messages:
+                    room = 500 if args.max_messages is None else args.max_messages - count
+                    records = await poll_readable(consumer, timeout_s, min(room, 500))
+                    if not records and args.timeout_ms:
+                        break
+                    for record in records:
+                        if args.formatter != NO_OP_FORMATTER:
+                            sys.stdout.buffer.write(for_output(formatted(record, args.property)))
+                        count += 1
+                    sys.stdout.buffer.flush()
     finally:
         echo(f"Processed a total of {count} messages", err=True)
     return 0
@@ -137,7 +139,7 @@ def formatted(record: ConsumerRecord, formatter_properties: dict[str, str]) -> b
     """Format a record like Kafka's DefaultMessageFormatter."""
 
     def on(name: str, default: str = "false") -> bool:
-        return formatter_properties.get(name, default) in TRUE
+        return is_true(formatter_properties.get(name, default))
 
     null = formatter_properties.get("null.literal", "null").encode()
     between = unescaped(formatter_properties.get("key.separator", "\\t"))

@@ -1,8 +1,9 @@
 """`ottla kafka-console-producer`: sends lines as records."""
 
 import argparse
-import asyncio
-import sys
+import os
+import re
+from collections.abc import Mapping
 from typing import Any
 
 import typer
@@ -11,19 +12,20 @@ from ottla.cli.kafka.auto_create import create_if_missing
 from ottla.cli.kafka.options import (
     FILE,
     IGNORED,
-    TRUE,
+    is_true,
     perform,
     properties,
     property_file,
     simple_class_name,
     tool_parser,
-    unescaped,
 )
+from ottla.cli.line_formats import unescaped
 from ottla.client.errors import ClientError
+from ottla.client.json_records import JsonRecord
+from ottla.records.record import Header
 
 ACKS = {"-1": "all", "all": "all", "1": "leader", "0": "none"}
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-PENDING_MAX = 10_000
 READERS = ("LineMessageReader",)
 
 
@@ -69,47 +71,62 @@ def kafka_console_producer(context: typer.Context) -> None:
 
 
 async def _produce(listeners: str, args: argparse.Namespace, settings: Any) -> int:
+    from ottla.cli.producing import LineProducer
     from ottla.client.producer import Producer
 
-    reader_properties = properties(args.property, args.reader_config)
+    reader = LineMessageReader(properties(args.property, args.reader_config))
     await create_if_missing(listeners, args.topic)
     async with Producer(listeners, **settings) as producer:
-        pending: list[Any] = []
-        while line := await asyncio.to_thread(sys.stdin.buffer.readline):
-            key, value, headers = _parsed(line.rstrip(b"\r\n"), reader_properties)
-            pending.append(await producer.send(args.topic, value, key=key, headers=headers))
-            if args.sync or len(pending) >= PENDING_MAX:
-                await _wait_for_all(pending)
-        await _wait_for_all(pending)
+        await producer.partitions_for(args.topic)
+        lines = LineProducer(producer, args.topic, reader.parse)
+        await lines.send(lines.read(None), one_by_one=args.sync)
     return 0
 
 
-async def _wait_for_all(pending: list[Any]) -> None:
-    for delivery in pending:
-        await delivery
-    pending.clear()
+class LineMessageReader:
+    """Parses lines of the form [headers\\t][key\\t]value, with the properties of Kafka's class of this name."""
 
+    def __init__(self, given: Mapping[str, str]) -> None:
+        def separator(name: str, default: str) -> bytes:
+            if not (text := given.get(name, default)):
+                raise ClientError(f"the property {name} is empty: give the text that separates the parts")
+            return unescaped(text)
 
-def _parsed(
-    line: bytes, reader_properties: dict[str, str]
-) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes | None]]]:
-    """Parse a line of the form [headers\\t][key\\t]value, with the parts that are enabled."""
-    headers: list[tuple[str, bytes | None]] = []
-    if reader_properties.get("parse.headers") in TRUE:
-        header_text, line = _split_off(line, reader_properties.get("headers.delimiter", "\\t"), "headers")
-        for header in header_text.split(reader_properties.get("headers.separator", ",").encode()):
-            name, _, text = header.partition(reader_properties.get("headers.key.separator", ":").encode())
-            headers.append((name.decode(), text))
-    key: bytes | None = None
-    if reader_properties.get("parse.key") in TRUE:
-        key, line = _split_off(line, reader_properties.get("key.separator", "\\t"), "key")
-    null_marker = reader_properties.get("null.marker")
-    marker = None if null_marker is None else null_marker.encode()
-    return (None if key == marker else key), (None if line == marker else line), headers
+        self._after_headers = separator("headers.delimiter", "\t") if is_true(given.get("parse.headers")) else None
+        self._after_key = separator("key.separator", "\t") if is_true(given.get("parse.key")) else None
+        try:
+            self._between_headers = re.compile(separator("headers.separator", ","))
+        except re.error as error:
+            raise ClientError(f"the property headers.separator is no regular expression: {error}") from None
+        self._after_header_name = separator("headers.key.separator", ":")
+        self._ignores_errors = is_true(given.get("ignore.error"))
+        self._null = os.fsencode(given["null.marker"]) if "null.marker" in given else None
 
+    def parse(self, line: bytes) -> JsonRecord:
+        """Raises ClientError."""
+        headers, line = self._split_off(line, self._after_headers, "headers")
+        key, value = self._split_off(line, self._after_key, "key")
+        pairs = [] if headers in (None, self._null) else self._between_headers.split(headers or b"")
+        while len(pairs) > 1 and not pairs[-1]:
+            pairs.pop()
+        return JsonRecord("", self._or_null(value), self._or_null(key), headers=tuple(map(self._header, pairs)))
 
-def _split_off(line: bytes, separator: str, what: str) -> tuple[bytes, bytes]:
-    head, delimiter, rest = line.partition(unescaped(separator))
-    if not delimiter:
-        raise ClientError(f"no {what} found in {line[:60].decode(errors='replace')!r}")
-    return head, rest
+    def _header(self, pair: bytes) -> Header:
+        name, value = self._split_off(pair, self._after_header_name, "header key")
+        if name is None:
+            return value.decode(errors="replace"), None
+        if name == self._null:
+            raise ClientError(f"the name of a header cannot be the null.marker, {name.decode(errors='replace')!r}")
+        return name.decode(errors="replace"), self._or_null(value)
+
+    def _split_off(self, text: bytes, separator: bytes | None, what: str) -> tuple[bytes | None, bytes]:
+        if separator is not None:
+            head, found, rest = text.partition(separator)
+            if found:
+                return head, rest
+            if not self._ignores_errors:
+                raise ClientError(f"no {what} found in {text[:60].decode(errors='replace')!r}")
+        return None, text
+
+    def _or_null(self, data: bytes | None) -> bytes | None:
+        return None if data == self._null else data

@@ -15,8 +15,6 @@ from ottla.client.security.client_settings import ClientConfigError, security_pr
 from ottla.common.properties import parse_properties
 
 IGNORED = "Accepted, but without effect."
-TRUE = ("true", "1", "yes")
-"""Values that enable a property."""
 FILE = "A file of settings, with one key=value per line."
 
 
@@ -92,9 +90,9 @@ def simple_class_name(parser: argparse.ArgumentParser, option: str, given: str, 
     return name
 
 
-def unescaped(separator: str) -> bytes:
-    """Interpret escape sequences in a separator."""
-    return separator.replace("\\t", "\t").replace("\\n", "\n").encode()
+def is_true(value: str | None) -> bool:
+    """Return whether a value enables a property."""
+    return (value or "").strip().lower() in ("true", "1", "yes")
 
 
 def client_config(args: argparse.Namespace) -> ClientConfig | None:

@@ -50,6 +50,7 @@ SUBCOMMANDS = {
         "reassignments": "reassign:reassignments",
         "elect": "elect:elect",
         "trim": "trim:trim",
+        "copy": "copy_topic:copy",
     },
     "groups": {"remove-member": "remove_member:remove_member", "reset-offsets": "reset_offsets:reset_offsets"},
     "cluster": {

@@ -11,6 +11,7 @@ from ottla.client.blocking.background_loop import background, call_in_loop
 from ottla.client.blocking.method import blocking
 from ottla.client.consumer import Consumer as AsyncConsumer
 from ottla.client.errors import ClientError
+from ottla.client.fetching.end_offsets import EndOffsets
 from ottla.client.fetching.partition_reader import PartitionRecords, Reset, Start
 from ottla.client.group_session import GroupSession
 from ottla.client.offsets import IsolationLevel
@@ -165,10 +166,15 @@ class Consumer:
         """
         return self._client.last_poll.watch_loop(self._all_records())
 
-    def _all_records(self) -> Iterator[ConsumerRecord]:
-        while True:
-            with self._receiving():
-                yield from background.run_blocking(self._client.poll_for_loop())
+    def until_end(self) -> Iterator[ConsumerRecord]:
+        """Yield records, and stop at the current end; see `ottla.Consumer.until_end`."""
+        return self._client.last_poll.watch_loop(self._all_records(until_end=True))
+
+    def _all_records(self, *, until_end: bool = False) -> Iterator[ConsumerRecord]:
+        ends = background.run_blocking(EndOffsets.of(self._client)) if until_end else None
+        with self._receiving():
+            while (records := background.run_blocking(self._client.poll_for_loop(ends))) is not None:
+                yield from records
 
     @contextmanager
     def _receiving(self) -> Iterator[None]:

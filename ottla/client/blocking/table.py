@@ -41,6 +41,13 @@ class Table(Mapping[bytes, bytes]):
     refresh = blocking(AsyncTable.refresh)
     update = blocking(AsyncTable.update)
 
+    def watch(self) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield the current keys and values, and then each change without end; see `ottla.Table.watch`."""
+        watcher = background.run_blocking(call_in_loop(self._client.add_watcher))
+        while True:
+            background.run_blocking(self._client.wait_for_changes(watcher))
+            yield from self._client.take_changes(watcher)
+
     @property
     def is_stale(self) -> bool:
         """Whether the table has not caught up since it lost its connection, or an open transaction holds it back."""

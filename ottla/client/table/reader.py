@@ -17,6 +17,7 @@ import random
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
+from weakref import WeakSet
 
 import grpc
 import grpc.aio
@@ -37,6 +38,7 @@ from ottla.client.errors import (
 )
 from ottla.client.table.holds import Holds
 from ottla.client.table.state import MIN_DELETE_RETENTION_MS, Retention, TableState
+from ottla.client.table.watcher import Watcher
 from ottla.common.clock import wall_ms
 from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
@@ -74,6 +76,7 @@ class TableReader:
         self.problem: Exception | None = NoBrokerError("no node has responded yet")
         """Why the values of all partitions may be stale; None while the reader follows the topic."""
         self.holds = Holds()
+        self.watchers = WeakSet[Watcher]()
         self._permanent_error: BaseException | None = None
         self._retention = Retention()
         self._backoff_s = 0.0
@@ -267,12 +270,14 @@ class TableReader:
         return response
 
     def _apply(self, response: pb.ReadResponse, began_ms: int) -> None:
-        self._filling.apply(self._topic, response)
+        self._filling.apply(self._topic, response, list(self.watchers) if self._filling is self.state else ())
         # A new call reports a transaction only when it has reached it.
         if response.HasField("held_back") or response.caught_up or self._caught_up_call == self._calls:
             self.holds.note(response.held_back.offsets, asyncio.get_running_loop().time())
         if response.caught_up:
             self._filling.synced_ms = began_ms
+            if self._filling is not self.state:
+                self._filling.note_differences(self.state, list(self.watchers))
             self.state, self.problem, self._caught_up_call = self._filling, None, self._calls
         elif isinstance(self.problem, NoBrokerError):
             self.problem = ClientError("it is still catching up")

@@ -5,11 +5,12 @@ the value in its own partition, and of two values in different partitions, nobod
 """
 
 import base64
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Self
 
 from ottla.client.errors import MisplacedKeyError, UnreadableRecordsError
+from ottla.client.table.watcher import Watcher
 from ottla.records.key_partition import partition_for_key
 from ottla.records.placeholders import HEADER as PLACEHOLDER_HEADER
 from ottla.v1 import messaging_pb2 as pb
@@ -52,7 +53,7 @@ class TableState:
     updates: dict[bytes, Update] = field(default_factory=dict)
     """By key. `apply` tells them about their key's records."""
 
-    def apply(self, topic: str, response: pb.ReadResponse) -> None:
+    def apply(self, topic: str, response: pb.ReadResponse, watchers: Sequence[Watcher] = ()) -> None:
         """Apply a response of Read. Raises UnreadableRecordsError for a batch whose keys are unknown."""
         for received in response.records:
             record = received.record
@@ -63,7 +64,10 @@ class TableState:
                     raise UnreadableRecordsError(topic, received.partition, record.offset, record.offset + 1, reason)
                 continue
             key = record.key
+            old = self.values.get(key)
             self._put(key, received.partition, record.value if record.HasField("value") else None)
+            for watcher in watchers:
+                watcher.note(key, old, self.values.get(key), is_split=key in self.split)
             if key in self.updates:
                 self.updates[key].has_record = True
         self.cursor = response.cursor
@@ -90,6 +94,12 @@ class TableState:
             self.partitions[key], self.values[key] = values.popitem()
             self.split.pop(key, None)
 
+    def note_differences(self, earlier: Self, watchers: Sequence[Watcher]) -> None:
+        """Tell the watchers of an earlier state how this one differs."""
+        for watcher in watchers:
+            for key in earlier.values | self.values:
+                watcher.note(key, earlier.values.get(key), self.values.get(key), is_split=key in self.split)
+
     def partitions_of(self, key: bytes) -> list[int]:
         """Return the partitions in which a key has a value."""
         if values := self.split.get(key):
@@ -114,7 +124,7 @@ def misplaced_key(topic: str, key: bytes, found: list[int], partition_count: int
         f"the key {key!r:.60} {problem}. A producer has used another partitioner, such as librdkafka's default instead "
         "of partitioner=murmur2_random, or has written after partitions were added. Stop that producer. Then send the "
         f"right value with `producer.send(topic, value, key=key, partition={home})`, and after it the value None to "
-        f"partition {others}",
+        f"partition {others}. Or put all keys right in a new topic, with `ottla topics copy {topic} NEW`",
         key,
         found,
         home,

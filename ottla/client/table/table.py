@@ -44,6 +44,7 @@ from ottla.client.table.conditional_write import ConditionalWrite
 from ottla.client.table.holds import describe_hold
 from ottla.client.table.reader import OUT_OF_RANGE, TableReader
 from ottla.client.table.state import TableState, Update, misplaced_key
+from ottla.client.table.watcher import Watcher
 from ottla.errors import ErrorCode
 from ottla.records.key_partition import partition_for_key
 from ottla.v1 import messaging_pb2 as pb
@@ -158,6 +159,33 @@ class Table(Mapping[bytes, bytes]):
     def items(self) -> ItemsView[bytes, bytes]:
         """Return the keys and values at this moment."""
         return self._all_values().items()
+
+    async def watch(self) -> AsyncIterator[tuple[bytes, bytes | None]]:
+        """Yield the current keys and values, and then each change without end. None is a deletion.
+
+        A slow loop gets only the latest value of each key. If the table is rebuilt, it gets the differences.
+        """
+        watcher = self.add_watcher()
+        while True:
+            await self.wait_for_changes(watcher)
+            for change in self.take_changes(watcher):
+                yield change
+
+    def add_watcher(self) -> Watcher:
+        """Internal: begin to collect changes, until the result is dropped."""
+        watcher = Watcher(self._state().values)
+        self._reader.watchers.add(watcher)
+        return watcher
+
+    async def wait_for_changes(self, watcher: Watcher) -> None:
+        """Internal: wait until `take_changes` has something."""
+        await self._reader.wait_until(watcher.has_changes)
+
+    def take_changes(self, watcher: Watcher) -> Iterator[tuple[bytes, bytes | None]]:
+        """Internal: yield the collected changes. Any thread may iterate."""
+        while (change := watcher.take()) is not None:
+            self._check_readable(self._state(), change[0])
+            yield change
 
     async def refresh(self) -> None:
         """Wait until the table has everything that was committed before this call.

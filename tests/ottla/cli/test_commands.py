@@ -238,7 +238,8 @@ def test_a_line_without_its_key_is_named_with_what_was_sent(ottla: Ottla) -> Non
     ottla("topics create lines --partitions 1")
     done = ottla("produce lines -k :", stdin="a:1\nb:2\nno key\nc:3\n")
     assert done.code == 1
-    assert "line 3, 'no key', has no key separator ':'. The 2 lines before it were sent" in done.err
+    assert "line 3: 'no key' has no key separator ':'" in done.err
+    assert "Everything up to line 2 is stored, and no later line" in done.err
     assert ottla("consume lines --from-beginning -e").out == "1\n2\n"
 
 

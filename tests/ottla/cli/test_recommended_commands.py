@@ -106,6 +106,10 @@ COMMANDS = {
     ),
     "ottla topics list --long": Recommended("ottla topics list --long"),
     "ottla topics list": Recommended("ottla topics list"),
+    "ottla topics delete {}": Recommended("ottla topics delete orders", OPERATIONS),
+    "ottla topics copy {} NEW": Recommended(
+        "ottla topics copy orders NEW", "tests/ottla/cli/test_records_page.py::test_the_page"
+    ),
     "ottla topics alter {} --partitions {}": Recommended(
         "ottla topics alter orders --partitions 3",
         f"{STATES}::test_a_topic_can_be_given_the_partitions_that_stray_logs_need",
@@ -180,6 +184,7 @@ COMMANDS = {
 MENTIONED = {
     "ottla acls remove",
     "ottla apply",
+    "ottla consume --json",
     "ottla chaos run",
     "ottla cluster raise-level",
     "ottla simulate",

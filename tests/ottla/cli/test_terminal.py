@@ -47,7 +47,7 @@ def test_records_are_escaped_only_for_a_terminal(
 ) -> None:
     monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
     out = io.BytesIO()
-    Printer(out, "%v\\n").show(ConsumerRecord("t", 0, 0, 0, None, HOSTILE.encode(), ()))
+    Printer(out, "%v\\n").show([ConsumerRecord("t", 0, 0, 0, None, HOSTILE.encode(), ())])
     assert out.getvalue().decode() == f"{expected}\n"
 
 

@@ -11,7 +11,7 @@ from ottla import sync
 
 PAIRS = [(ottla.Producer, sync.Producer), (ottla.Consumer, sync.Consumer), (ottla.Admin, sync.Admin)]
 OTHERWISE = {
-    "Producer": {"start", "stop", "send", "may_be_too_large", "store_if_large"}
+    "Producer": {"start", "stop", "send", "may_be_too_large", "largest_value", "store_if_large"}
     | {"knows", "learn_of", "send_now", "checked_size", "check_fits", "buffer_full", "trouble"},
     "Consumer": {"start", "stop", "with_placeholders", "poll_for_loop", "rewind_last_poll"},
     "Admin": set(),

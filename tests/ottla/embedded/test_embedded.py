@@ -164,7 +164,7 @@ def test_a_short_retention_is_soon_seen() -> None:
 
 def test_an_invalid_record_line_is_reported(tmp_path: Path) -> None:
     (tmp_path / "records.jsonl").write_text('{"valeu": 1}\n')
-    with ottla.Embedded() as cluster, pytest.raises(ottla.ClientError, match=r"the line .*valeu.* is not a record"):
+    with ottla.Embedded() as cluster, pytest.raises(ottla.ClientError, match=r"valeu.* is not a record"):
         cluster.seed(tmp_path / "records.jsonl", "orders")
 
 

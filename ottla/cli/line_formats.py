@@ -1,0 +1,51 @@
+"""Makes records from the lines of `ottla produce`. Pure."""
+
+import os
+from typing import NamedTuple
+
+from ottla.client.errors import ClientError
+from ottla.client.json_records import JsonRecord, decode
+from ottla.records.record import Header
+
+
+def unescaped(separator: str) -> bytes:
+    """Interpret escape sequences in a separator."""
+    return os.fsencode(separator.replace("\\t", "\t").replace("\\n", "\n"))
+
+
+class PlainLines(NamedTuple):
+    """Each line is a value, or with a separator a key and a value."""
+
+    key_separator: bytes
+    partition: int | None
+    headers: tuple[Header, ...]
+    has_tombstones: bool
+
+    def parse(self, line: bytes) -> JsonRecord:
+        """Raises ClientError."""
+        separator, partition, headers, has_tombstones = self
+        key, value = None, line
+        if separator:
+            key, found, value = line.partition(separator)
+            if not found:
+                raise ClientError(
+                    f"{line[:60].decode(errors='replace')!r} has no key separator {os.fsdecode(separator)!r}: omit "
+                    "--key-separator to send records without keys"
+                )
+        return JsonRecord("", None if has_tombstones and not value else value, key, partition, None, headers)
+
+
+class RecordLines(NamedTuple):
+    """Each line that is not blank is a record, as `ottla consume --json` prints it."""
+
+    topic: str
+    keeps_partitions: bool
+
+    def parse(self, line: bytes) -> JsonRecord | None:
+        """Raises ClientError."""
+        if not line or line.isspace():
+            return None
+        topic, value, key, partition, timestamp_ms, headers = decode(line, self.topic)
+        if self.keeps_partitions and partition is None:
+            raise ClientError("it has no partition: add one, or omit --keep-partitions")
+        return JsonRecord(topic, value, key, partition if self.keeps_partitions else None, timestamp_ms, headers)

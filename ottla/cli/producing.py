@@ -1,0 +1,161 @@
+"""Sends lines as records, and says after a failure up to which line everything is stored."""
+
+import asyncio
+import sys
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from ottla.cli import common
+from ottla.cli.lines import LINE_BYTES_MAX, lines
+from ottla.cli.terminal import echo
+from ottla.client.batches import Delivery
+from ottla.client.bulk_sender import BulkSender, record_size
+from ottla.client.claim_checks.claim_check import has_claim_check
+from ottla.client.errors import ClientError
+from ottla.client.json_records import JsonRecord
+from ottla.client.producer import Producer
+from ottla.common.concurrency import run_until_first_ends
+from ottla.errors import OttlaError
+from ottla.records.record import Header
+
+JSON_GROWTH = 7
+"""JSON needs up to six characters for a byte, and some for the fields."""
+
+ParseLine = Callable[[bytes], JsonRecord | None]
+"""Returns None for a line that stands for no record. Raises ClientError. A record with a topic comes from there, so its
+claim check is resolved."""
+
+
+def say_why_it_waits(reason: str) -> None:
+    """Print why the cluster makes a command wait."""
+    echo(f"ottla: waiting for acknowledgement: {reason}", err=True)
+
+
+class LineProducer:
+    """Sends lines to one topic. The producer must know the topic."""
+
+    def __init__(self, producer: Producer, topic: str, parse: ParseLine, *, prints_offsets: bool = False) -> None:
+        self._producer = producer
+        self._topic = topic
+        self._parse = parse
+        self._sender = BulkSender(producer, topic, say_why_it_waits)
+        self._unprinted = deque[Delivery]() if prints_offsets else None
+        self._has_sent = asyncio.Event()
+        self._number = 0
+        """The last line that was parsed."""
+
+    async def read(self, file: Path | None, what: str = "sending") -> AsyncIterator[list[bytes]]:
+        """Yield the lines of a file or of standard input, and show the progress."""
+        max_bytes = max(LINE_BYTES_MAX, JSON_GROWTH * self._producer.largest_value(self._topic))
+        with _progress(what, file) as on_read:
+            async for chunk in lines(file, max_bytes, on_read):
+                yield chunk
+
+    async def check(self, file: Path) -> None:
+        """Raise ClientError for the first line of a file that cannot be sent. It sends nothing."""
+        try:
+            async for chunk in self.read(file, "checking"):
+                deque(self._records(chunk, is_check=True), maxlen=0)
+        except ClientError as error:
+            raise ClientError(f"{error}. Nothing was sent") from error
+        self._number = 0
+
+    async def send(self, chunks: AsyncIterator[Sequence[bytes]], *, one_by_one: bool = False) -> int:
+        """Send all lines, and return the number of records. Raises ClientError."""
+        sender = self._sender
+
+        async def send_all() -> None:
+            async for chunk in chunks:
+                await self._send_chunk(chunk, one_by_one=one_by_one)
+            await sender.flush()
+
+        try:
+            await run_until_first_ends(send_all(), self._follow_acknowledgements())
+        except (OttlaError, OSError) as error:
+            try:
+                await sender.flush()
+            except OttlaError as failure:
+                also = "" if failure is error else f"; and before that, {failure}"
+                raise ClientError(f"{error}{also}. {self._outcome()}") from error
+            stored = f"Everything up to line {sender.stored_up_to} is stored, and no later line"
+            raise ClientError(f"{error}. {stored if sender.stored_up_to else 'Nothing was sent'}") from error
+        except asyncio.CancelledError:
+            echo(f"ottla: {self._outcome()}", err=True)
+            raise
+        finally:
+            self._print_offsets()
+        return sender.count
+
+    async def _follow_acknowledgements(self) -> None:
+        """Print offsets and notice failures, also while the input is silent."""
+        while True:
+            await self._has_sent.wait()
+            self._has_sent.clear()
+            await self._sender.flush()
+            self._print_offsets()
+
+    def _outcome(self) -> str:
+        number = self._sender.stored_up_to
+        if not number:
+            return "No line is known to be stored, but any may be"
+        return f"Everything up to line {number} is stored, and later lines may be, too"
+
+    async def _send_chunk(self, chunk: Sequence[bytes], *, one_by_one: bool) -> None:
+        sender, producer = self._sender, self._producer
+        for record in self._records(chunk):
+            headers: Sequence[Header]
+            topic, value, key, partition, timestamp_ms, headers = record
+            try:
+                if headers and topic and has_claim_check(record):
+                    value, headers = await producer.values.download(topic, record)
+                if producer.stores_large_values:
+                    value, headers = await producer.store_if_large(self._topic, key, value, headers)
+                delivery = sender.send(self._number, key, value, partition, headers, timestamp_ms)
+            except ClientError as error:
+                raise ClientError(f"line {self._number}: {error}") from error
+            if self._unprinted is not None:
+                self._unprinted.append(delivery)
+            if one_by_one:
+                await sender.flush()
+        self._has_sent.set()
+        await sender.wait_for_room()
+        self._print_offsets()
+
+    def _records(self, chunk: Sequence[bytes], *, is_check: bool = False) -> Iterator[JsonRecord]:
+        try:
+            for line in chunk:
+                self._number += 1
+                if (record := self._parse(line)) is not None:
+                    if is_check:
+                        self._check_record(record)
+                    yield record
+        except ClientError as error:
+            raise ClientError(f"line {self._number}: {error}") from error
+
+    def _check_record(self, record: JsonRecord) -> None:
+        producer = self._producer
+        if record.headers and has_claim_check(record):
+            producer.values.accept(record.topic, record)
+        stays_inline = not producer.stores_large_values
+        size = record_size(record.key, record.value if stays_inline else None, record.headers)
+        producer.check_fits(self._topic, record.partition, size)
+
+    def _print_offsets(self) -> None:
+        stored = []
+        while self._unprinted and self._unprinted[0].done() and self._unprinted[0].exception() is None:
+            topic, partition, offset, _ = self._unprinted.popleft().result()
+            stored.append(f'{{"topic":"{topic}","partition":{partition},"offset":{offset}}}\n')
+        if stored:
+            sys.stdout.write("".join(stored))
+            sys.stdout.flush()
+
+
+@contextmanager
+def _progress(what: str, file: Path | None) -> Iterator[Callable[[int], None]]:
+    if not sys.stderr.isatty() or (file is None and sys.stdin.isatty()):
+        yield lambda _: None
+        return
+    with common.progress_bar(what, file.stat().st_size if file is not None and file.is_file() else None) as advance:
+        yield advance
