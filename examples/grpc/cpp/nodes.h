@@ -1,10 +1,12 @@
 // The connections to all nodes. A program uses one node until it fails, and then the next.
 #pragma once
 
+#include <algorithm>
 #include <chrono>
 #include <cstdlib>
 #include <fstream>
 #include <iostream>
+#include <random>
 #include <sstream>
 #include <thread>
 #include <vector>
@@ -44,16 +46,28 @@ class Nodes {
   }
 
   // Changes to the next node. Exits after an error that every node would return.
-  void FailOver(const grpc::Status& status) {
+  void FailOver(const grpc::Status& status, const grpc::ClientContext* context = nullptr) {
     if (!status.ok()) std::cerr << status.error_message() << std::endl;
     for (auto code : {grpc::INVALID_ARGUMENT, grpc::NOT_FOUND, grpc::PERMISSION_DENIED, grpc::UNAUTHENTICATED}) {
       if (status.error_code() == code) std::exit(1);
     }
     current_ = (current_ + 1) % clients_.size();
-    std::this_thread::sleep_for(std::chrono::milliseconds(250));
+    // The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+    // The jitter keeps its clients from returning together.
+    pause_ms_ = std::chrono::system_clock::now() - resumed_ < std::chrono::seconds(3) ? std::min(2 * pause_ms_, 2000) : 100;
+    int ms = pause_ms_;
+    if (context) {
+      for (const auto& [key, value] : context->GetServerTrailingMetadata()) {
+        if (key == "grpc-retry-pushback-ms") ms = std::max(ms, std::stoi(std::string(value.data(), value.size())));
+      }
+    }
+    std::this_thread::sleep_for(std::chrono::milliseconds(ms + std::random_device()() % (ms / 2)));
+    resumed_ = std::chrono::system_clock::now();
   }
 
  private:
   std::vector<Client> clients_;
   size_t current_ = 0;
+  int pause_ms_ = 0;
+  std::chrono::system_clock::time_point resumed_;
 };

@@ -19,14 +19,14 @@ PublishedRecord Publish(Nodes& nodes, const std::string& topic, const Record& re
   request.set_topic(topic);
   request.set_request_id(RandomId());
   *request.add_records() = record;
-  for (int attempt = 0; attempt < 100; attempt++) {
+  for (int attempt = 0; attempt < 50; attempt++) {
     grpc::ClientContext context;
     context.set_deadline(std::chrono::system_clock::now() + std::chrono::seconds(2));
     Nodes::AddLogin(context);
     PublishResponse response;
     auto status = nodes.Current().Publish(&context, request, &response);
     if (status.ok()) return response.records(0);
-    nodes.FailOver(status);
+    nodes.FailOver(status, &context);
   }
   throw std::runtime_error("no node has confirmed the record: it may or may not be stored");
 }

@@ -1,6 +1,8 @@
+using System.Globalization;
 using System.Net;
 using System.Security.Cryptography.X509Certificates;
 using System.Text.Json.Nodes;
+using System.Text.RegularExpressions;
 
 /// <summary>Calls one node until it fails, and then the next.</summary>
 class Nodes
@@ -33,8 +35,10 @@ class Nodes
     public async Task<JsonNode> Call(string method, object request)
     {
         var json = System.Text.Json.JsonSerializer.Serialize(request);
-        for (var attempt = 0; attempt < 100; attempt++)
+        for (var attempt = 0; attempt < 50; attempt++)
         {
+            // The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+            var pause = Math.Min(0.1 * Math.Pow(2, attempt), 2);
             try
             {
                 using var response = await http.PostAsync(urls.Peek() + method, new StringContent(json, null, "application/json"));
@@ -42,13 +46,16 @@ class Nodes
                 if (response.IsSuccessStatusCode) return JsonNode.Parse(body)!;
                 if (Permanent.Contains(response.StatusCode)) throw new InvalidOperationException(body);
                 Console.Error.WriteLine(body);
+                var delay = Regex.Match(body, "\"retryDelay\":\"([0-9.]+)s\"");
+                if (delay.Success) pause = Math.Max(pause, double.Parse(delay.Groups[1].Value, CultureInfo.InvariantCulture));
             }
             catch (Exception error) when (error is HttpRequestException or TaskCanceledException)
             {
                 Console.Error.WriteLine(error.Message);
             }
             urls.Enqueue(urls.Dequeue());
-            await Task.Delay(250);
+            // The jitter keeps the clients of a node from returning together.
+            await Task.Delay(TimeSpan.FromSeconds(pause * (1 + Random.Shared.NextDouble() / 2)));
         }
         throw new TimeoutException($"no node has confirmed {method}: it may or may not have taken effect");
     }

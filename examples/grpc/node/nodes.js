@@ -29,6 +29,8 @@ function credentials() {
 
 export class Nodes {
   #clients;
+  #pauseMs = 0;
+  #resumedMs = 0;
 
   constructor(addresses) {
     this.#clients = addresses.split(",").map((address) => new MessagingService(address, credentials(), OPTIONS));
@@ -46,8 +48,11 @@ export class Nodes {
       console.error(error.message);
     }
     this.#clients.push(this.#clients.shift());
-    // An overloaded node asks for a delay. The jitter keeps its clients from returning together.
+    // The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+    // The jitter keeps its clients from returning together.
+    this.#pauseMs = Date.now() - this.#resumedMs < 3000 ? Math.min(2 * this.#pauseMs, 2000) : 100;
     const delayMs = Number(error?.metadata?.get("grpc-retry-pushback-ms")[0] ?? 0);
-    await sleep(Math.max(250, delayMs * (1 + Math.random() / 2)));
+    await sleep(Math.max(this.#pauseMs, delayMs) * (1 + Math.random() / 2));
+    this.#resumedMs = Date.now();
   }
 }

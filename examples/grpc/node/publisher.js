@@ -70,7 +70,7 @@ export class Publisher {
   // Stores the records once. All attempts have the same id, which the cluster remembers for five minutes.
   async #send(records) {
     const request = { topic: this.#topic, records, requestId: randomUUID() };
-    for (let attempt = 0; attempt < 100; attempt++) {
+    for (let attempt = 0; attempt < 50; attempt++) {
       try {
         const client = this.#nodes.current;
         return await promisify(client.Publish).call(client, request, { deadline: Date.now() + 2000 });

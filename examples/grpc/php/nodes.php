@@ -28,7 +28,7 @@ final class Nodes
     public function call(string $method, array $request): array
     {
         curl_setopt($this->curl, CURLOPT_POSTFIELDS, json_encode($request, JSON_THROW_ON_ERROR));
-        for ($attempt = 0; $attempt < 100; $attempt++) {
+        for ($attempt = 0; $attempt < 50; $attempt++) {
             curl_setopt($this->curl, CURLOPT_URL, "$this->scheme://{$this->addresses[0]}/ottla.v1.MessagingService/$method");
             $body = curl_exec($this->curl);
             $status = curl_getinfo($this->curl, CURLINFO_RESPONSE_CODE);
@@ -40,7 +40,11 @@ final class Nodes
             }
             fwrite(STDERR, ($body ?: curl_error($this->curl)) . "\n");
             $this->addresses[] = array_shift($this->addresses);
-            usleep(250_000);
+            // The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+            // The jitter keeps its clients from returning together.
+            $details = array_column(json_decode($body ?: "{}", true)["details"] ?? [], "debug");
+            $pause = max(min(0.1 * 2 ** $attempt, 2), (float) (array_column($details, "retryDelay")[0] ?? 0));
+            usleep((int) ($pause * random_int(1_000_000, 1_500_000)));
         }
         throw new RuntimeException("no node has confirmed $method: it may or may not have taken effect");
     }

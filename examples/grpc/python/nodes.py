@@ -1,6 +1,7 @@
 """The connections to all nodes. A program uses one node until it fails, and then the next."""
 
 import os
+import random
 import sys
 import time
 from collections import deque
@@ -34,6 +35,7 @@ class Nodes:
 
     def __init__(self, addresses: str) -> None:
         self._clients = deque(MessagingServiceStub(connect(address)) for address in addresses.split(","))
+        self._pause_s = self._resumed_s = 0.0
 
     @property
     def current(self) -> MessagingServiceStub:
@@ -42,9 +44,15 @@ class Nodes:
 
     def fail_over(self, error: grpc.RpcError | None = None) -> None:
         """Change to the next node. Exits after an error that every node would return."""
+        delay_ms = 0
         if error is not None:
+            delay_ms = int(dict(error.trailing_metadata() or ()).get("grpc-retry-pushback-ms", 0))
             print(f"{error.code().name}: {error.details()}", file=sys.stderr)
             if error.code().name in PERMANENT:
                 sys.exit(1)
         self._clients.rotate(-1)
-        time.sleep(0.25)
+        # The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+        # The jitter keeps its clients from returning together.
+        self._pause_s = min(2 * self._pause_s, 2) if time.perf_counter() - self._resumed_s < 3 else 0.1
+        time.sleep(max(self._pause_s, delay_ms / 1000) * random.uniform(1, 1.5))
+        self._resumed_s = time.perf_counter()

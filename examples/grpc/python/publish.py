@@ -13,7 +13,7 @@ from nodes import Nodes
 def publish(nodes: Nodes, topic: str, record: Record) -> pb.PublishedRecord:
     """Store a record once. All attempts have the same id, which the cluster remembers for five minutes."""
     request = pb.PublishRequest(topic=topic, records=[record], request_id=str(uuid.uuid4()))
-    for _ in range(100):
+    for _ in range(50):
         try:
             return nodes.current.Publish(request, timeout=2).records[0]
         except grpc.RpcError as error:

@@ -24,7 +24,12 @@ class Nodes
     abort error.details if PERMANENT.include?(error.class)
     warn error.details if error
     @clients.rotate!
-    sleep 0.25
+    # The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+    # The jitter keeps its clients from returning together.
+    @pause = @resumed && Time.now - @resumed < 3 ? [2 * @pause, 2].min : 0.1
+    delay = error.respond_to?(:metadata) ? error.metadata["grpc-retry-pushback-ms"].to_f / 1000 : 0
+    sleep [@pause, delay].max * rand(1.0..1.5)
+    @resumed = Time.now
   end
 
   private

@@ -5,7 +5,7 @@ require_relative "nodes"
 # Stores a record once. All attempts have the same id, which the cluster remembers for five minutes.
 def publish(nodes, topic, record)
   request = Ottla::V1::PublishRequest.new(topic: topic, records: [record], request_id: SecureRandom.uuid)
-  100.times do
+  50.times do
     return nodes.current.publish(request, deadline: Time.now + 2).records.first
   rescue GRPC::BadStatus => error
     nodes.fail_over(error)

@@ -25,6 +25,8 @@ function connect(address: string): MessagingClient {
 export class Nodes {
   readonly #clients: MessagingClient[];
   #current = 0;
+  #pauseMs = 0;
+  #resumedMs = 0;
 
   constructor(addresses: string) {
     this.#clients = addresses.split(",").map(connect);
@@ -41,6 +43,11 @@ export class Nodes {
       console.error(error.message);
     }
     this.#current = (this.#current + 1) % this.#clients.length;
-    await sleep(250);
+    // The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+    // The jitter keeps its clients from returning together.
+    this.#pauseMs = Date.now() - this.#resumedMs < 3000 ? Math.min(2 * this.#pauseMs, 2000) : 100;
+    const delayMs = Number((error as ConnectError | undefined)?.metadata.get("grpc-retry-pushback-ms") ?? 0);
+    await sleep(Math.max(this.#pauseMs, delayMs) * (1 + Math.random() / 2));
+    this.#resumedMs = Date.now();
   }
 }

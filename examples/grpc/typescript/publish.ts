@@ -6,7 +6,7 @@ import { Nodes } from "./nodes.js";
 // Stores a record once. All attempts have the same id, which the cluster remembers for five minutes.
 async function publish(nodes: Nodes, topic: string, record: { keyText?: string; valueText: string }) {
   const request = { topic, records: [record], requestId: randomUUID() };
-  for (let attempt = 0; attempt < 100; attempt++) {
+  for (let attempt = 0; attempt < 50; attempt++) {
     try {
       return (await nodes.current.publish(request, { timeoutMs: 2000 })).records[0];
     } catch (error) {

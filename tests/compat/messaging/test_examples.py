@@ -32,7 +32,7 @@ from tests.compat.messaging.stopping_server import stopping_server
 from tests.compat.messaging.test_clean_stops import wait_until
 from tests.support.company_proxy import HOST, company_proxy
 from tests.support.example_waits import until
-from tests.support.overloaded_server import DELAY_S, overloaded_server
+from tests.support.overloaded_server import DELAY_S, overloaded_http_server, overloaded_server
 from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 
@@ -213,13 +213,12 @@ def test_records_share_requests_and_an_invalid_one_fails_alone(programs: Program
     assert len(set(timestamps)) < len(records) / 10
 
 
-@pytest.mark.parametrize("programs", BATCHING, indirect=True)
-def test_a_publisher_waits_for_the_delay_of_an_overloaded_node(programs: Programs) -> None:
-    with overloaded_server() as server:
+def test_a_publisher_backs_off_and_waits_for_the_delay_of_an_overloaded_node(programs: Programs) -> None:
+    with overloaded_http_server() if programs.listener == "HTTP" else overloaded_server(refusals=5) as server:
         command = [*programs.publish, server.address, TOPIC]
         subprocess.run(command, cwd=programs.folder, input=b"apple hello\n", timeout=LIMIT_S, check=False)
-    assert len(server.pauses_s) == 3
-    assert min(server.pauses_s) >= DELAY_S
+    for pause_s, least_s in zip(server.pauses_s, [DELAY_S, DELAY_S, DELAY_S, 0.8, 1.6], strict=True):
+        assert pause_s >= least_s
 
 
 def test_a_missing_topic_is_explained_and_a_shutdown_is_survived(programs: Programs, cluster: LocalCluster) -> None:

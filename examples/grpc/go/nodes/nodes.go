@@ -4,11 +4,13 @@ package nodes
 import (
 	"context"
 	"log"
+	"math/rand/v2"
 	"os"
 	"strings"
 	"time"
 
 	pb "example.com/fruit/ottla/v1"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -22,6 +24,8 @@ import (
 type Nodes struct {
 	clients []pb.MessagingServiceClient
 	current int
+	pause   time.Duration
+	resumed time.Time
 }
 
 // Connect takes addresses that are separated by commas. On a secure cluster, set CA_FILE and AUTHORIZATION.
@@ -64,6 +68,18 @@ func (n *Nodes) FailOver(err error) bool {
 	}
 	log.Print(err)
 	n.current = (n.current + 1) % len(n.clients)
-	time.Sleep(250 * time.Millisecond)
+	// The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+	// The jitter keeps its clients from returning together.
+	if n.pause = min(2*n.pause, 2*time.Second); time.Since(n.resumed) > 3*time.Second {
+		n.pause = 100 * time.Millisecond
+	}
+	pause := n.pause
+	for _, detail := range status.Convert(err).Details() {
+		if retry, ok := detail.(*errdetails.RetryInfo); ok {
+			pause = max(pause, retry.GetRetryDelay().AsDuration())
+		}
+	}
+	time.Sleep(pause + rand.N(pause/2))
+	n.resumed = time.Now()
 	return true
 }

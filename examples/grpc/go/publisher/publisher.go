@@ -6,14 +6,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
-	"strconv"
 	"time"
 
 	"example.com/fruit/nodes"
 	pb "example.com/fruit/ottla/v1"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -94,26 +90,13 @@ func (p *Publisher) run(ctx context.Context, cluster *nodes.Nodes, topic string)
 
 // send stores a request once. All attempts have the same id, which the cluster remembers for five minutes.
 func send(ctx context.Context, cluster *nodes.Nodes, request *pb.PublishRequest) (*pb.PublishResponse, error) {
-	for range 100 {
+	for range 50 {
 		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-		var trailer metadata.MD
-		response, err := cluster.Current().Publish(attempt, request, grpc.Trailer(&trailer))
+		response, err := cluster.Current().Publish(attempt, request)
 		cancel()
-		next := time.Now().Add(retryDelay(trailer))
 		if err == nil || !cluster.FailOver(err) {
 			return response, err
 		}
-		time.Sleep(time.Until(next))
 	}
 	return nil, errors.New("no node has confirmed the record: it may or may not be stored")
-}
-
-// retryDelay returns the delay that an overloaded node asks for, plus jitter, so that its clients do not return together.
-func retryDelay(trailer metadata.MD) time.Duration {
-	for _, value := range trailer.Get("grpc-retry-pushback-ms") {
-		if ms, err := strconv.Atoi(value); err == nil {
-			return time.Duration(float64(ms)*(1+mathrand.Float64()/2)) * time.Millisecond
-		}
-	}
-	return 0
 }

@@ -1,5 +1,7 @@
 //! The connections to all nodes. A program uses one node until it fails, and then the next.
-use std::{collections::VecDeque, env, fs, time::Duration};
+use std::hash::{BuildHasher, RandomState};
+use std::time::{Duration, Instant};
+use std::{collections::VecDeque, env, fs};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::{Interceptor, interceptor::InterceptedService};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
@@ -37,15 +39,20 @@ fn connect(address: &str) -> Result<Client, Error> {
     Ok(Client::new(InterceptedService::new(endpoint.connect_lazy(), Login(login))))
 }
 
-pub struct Nodes(VecDeque<Client>);
+pub struct Nodes {
+    clients: VecDeque<Client>,
+    pause_ms: u64,
+    resumed: Option<Instant>,
+}
 
 impl Nodes {
     pub fn connect(addresses: &str) -> Result<Self, Error> {
-        Ok(Self(addresses.split(',').map(connect).collect::<Result<_, _>>()?))
+        let clients = addresses.split(',').map(connect).collect::<Result<_, _>>()?;
+        Ok(Self { clients, pause_ms: 0, resumed: None })
     }
 
     pub fn current(&mut self) -> &mut Client {
-        &mut self.0[0]
+        &mut self.clients[0]
     }
 
     /// Changes to the next node. Returns an error that every node would return.
@@ -54,8 +61,15 @@ impl Nodes {
             return Err(status);
         }
         eprintln!("{status}");
-        self.0.rotate_left(1);
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        self.clients.rotate_left(1);
+        // The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+        // The jitter keeps its clients from returning together.
+        let in_a_row = self.resumed.is_some_and(|time| time.elapsed().as_secs() < 3);
+        self.pause_ms = if in_a_row { (2 * self.pause_ms).min(2000) } else { 100 };
+        let delay = status.metadata().get("grpc-retry-pushback-ms");
+        let ms = self.pause_ms.max(delay.and_then(|text| text.to_str().ok()?.parse().ok()).unwrap_or(0));
+        tokio::time::sleep(Duration::from_millis(ms + RandomState::new().hash_one(ms) % (ms / 2))).await;
+        self.resumed = Some(Instant::now());
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 async fn publish(nodes: &mut Nodes, topic: &str, record: Record) -> Result<PublishedRecord, Error> {
     let request_id = uuid::Uuid::new_v4().to_string();
     let request = PublishRequest { topic: topic.into(), records: vec![record], request_id, ..Default::default() };
-    for _ in 0..100 {
+    for _ in 0..50 {
         match within(2, nodes.current().publish(request.clone())).await {
             Ok(response) => return Ok(response.into_inner().records[0]),
             Err(status) => nodes.fail_over(status).await?,

@@ -80,7 +80,7 @@ class Consume {
     while (!stopping) {
       var status = consume(nodes.current(), args[1]);
       if (stopping && status.isOk()) return;
-      nodes.failOver(status);
+      nodes.failOver(status, null);
     }
   }
 }

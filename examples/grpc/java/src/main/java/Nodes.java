@@ -15,6 +15,7 @@ class Nodes {
       Set.of(INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, UNAUTHENTICATED);
 
   private final Queue<Channel> channels = new ArrayDeque<>();
+  private long pauseMs, resumedMs;
 
   /** On a secure cluster, set CA_FILE and AUTHORIZATION. */
   Nodes(String addresses) throws IOException {
@@ -40,15 +41,16 @@ class Nodes {
   }
 
   /** Changes to the next node. Throws an error that every node would return. */
-  void failOver(Status status) throws StatusException, InterruptedException {
-    failOver(status, 0);
-  }
-
-  /** Does the same, and waits at least this long. */
-  void failOver(Status status, long delayMs) throws StatusException, InterruptedException {
+  void failOver(Status status, Metadata trailers) throws StatusException, InterruptedException {
     if (PERMANENT.contains(status.getCode())) throw status.asException();
     System.err.println(status.getCode() + ": " + status.getDescription());
     channels.add(channels.remove());
-    Thread.sleep(Math.max(250, delayMs));
+    // The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
+    // The jitter keeps its clients from returning together.
+    pauseMs = System.currentTimeMillis() - resumedMs < 3000 ? Math.min(2 * pauseMs, 2000) : 100;
+    var key = Metadata.Key.of("grpc-retry-pushback-ms", Metadata.ASCII_STRING_MARSHALLER);
+    var delayMs = trailers != null && trailers.containsKey(key) ? Long.parseLong(trailers.get(key)) : 0;
+    Thread.sleep(Math.round(Math.max(pauseMs, delayMs) * (1 + Math.random() / 2)));
+    resumedMs = System.currentTimeMillis();
   }
 }

@@ -4,7 +4,6 @@ import dev.ottla.v1.PublishRequest;
 import dev.ottla.v1.PublishResponse;
 import dev.ottla.v1.PublishedRecord;
 import dev.ottla.v1.Record;
-import io.grpc.Metadata;
 import io.grpc.StatusException;
 import java.util.*;
 import java.util.concurrent.*;
@@ -85,20 +84,13 @@ class Publisher {
 
   /** Stores a request once. All attempts have the same id, which the cluster remembers for five minutes. */
   private static PublishResponse send(Nodes nodes, PublishRequest request) throws Exception {
-    for (int attempt = 0; attempt < 100; attempt++) {
+    for (int attempt = 0; attempt < 50; attempt++) {
       try {
         return nodes.current().withDeadlineAfter(2, SECONDS).publish(request);
       } catch (StatusException error) {
-        nodes.failOver(error.getStatus(), retryDelayMs(error.getTrailers()));
+        nodes.failOver(error.getStatus(), error.getTrailers());
       }
     }
     throw new TimeoutException("no node has confirmed the record: it may or may not be stored");
-  }
-
-  /** Returns the delay that an overloaded node asks for, plus jitter, so that its clients do not return together. */
-  private static long retryDelayMs(Metadata trailers) {
-    var key = Metadata.Key.of("grpc-retry-pushback-ms", Metadata.ASCII_STRING_MARSHALLER);
-    if (trailers == null || !trailers.containsKey(key)) return 0;
-    return Math.round(Long.parseLong(trailers.get(key)) * (1 + Math.random() / 2));
   }
 }
