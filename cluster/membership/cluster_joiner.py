@@ -27,7 +27,9 @@ log = get_logger("quorum")
 
 PAUSE_S = 0.05
 """The pause between two attempts while a cluster is being created."""
-MAX_PAUSE_S = 1.0
+MAX_PAUSE_S = 0.5
+CHECK_S = 1.0
+"""A member that has a leader checks its membership this often."""
 SETTLING_S = 1.5
 """Nodes that start together find each other within this time, so nothing is logged before."""
 REPEAT_S = 30.0
@@ -84,6 +86,7 @@ class ClusterJoiner:
         self.enrolled = asyncio.Event()
         """Set once this node is a member, with a vote if it should have one."""
         driver.on_membership.add(self._on_membership)
+        links.on_change.add(self._wake_without_leader)
 
     def introduction(self) -> NodeIntroduction:
         """Return this node's description of itself."""
@@ -106,6 +109,11 @@ class ClusterJoiner:
         self._dialled_from.pop(node_id, None)
         if address and address != self._addresses().get(node_id):
             self._dialled_from[node_id] = address
+            self._wake.set()
+        self._wake_without_leader()
+
+    def _wake_without_leader(self) -> None:
+        if self._driver.node.leader_id is None:
             self._wake.set()
 
     def _on_membership(self, membership: Membership) -> None:
@@ -140,7 +148,7 @@ class ClusterJoiner:
                 led_s = loop.time()
                 self._controller.emptied = frozenset()
                 if self._enrolled and self._is_member():
-                    await self._pause(MAX_PAUSE_S)
+                    await self._pause(CHECK_S)
                     continue
                 quickly = await self._join({leader: self._addresses().get(leader, "")})
             elif self._driver.node.last_index and loop.time() - led_s < self._max_wait_s:
@@ -148,16 +156,18 @@ class ClusterJoiner:
             else:
                 quickly = await self._survey()
             pause_s = PAUSE_S if quickly else min(pause_s * 1.3, MAX_PAUSE_S)
-            await self._pause(pause_s)
+            if await self._pause(pause_s):
+                pause_s = PAUSE_S
 
-    async def _pause(self, seconds: float) -> None:
-        """Wait, but only until a node appears at another address."""
+    async def _pause(self, seconds: float) -> bool:
+        """Wait, but only until a node appears at another address, or at all without a leader. Returns if one has."""
         try:
             async with asyncio.timeout(seconds):
                 await self._wake.wait()
         except TimeoutError:
-            pass
+            return False
         self._wake.clear()
+        return True
 
     async def _dial_back(self) -> None:
         """Find nodes that reach this one but have another address than the log and the settings say.
@@ -193,7 +203,7 @@ class ClusterJoiner:
             self._controller.emptied = frozenset(
                 node for node, introduction in introductions.items() if introduction.is_new
             )
-            return await self._join_through(introductions)
+            return bool(introductions) and await self._join_through(introductions)
         match next_step(self.introduction(), introductions, is_pinned=self._incarnation.is_pinned):
             case FormCluster():
                 log.info("forming a cluster", node=self._identity.node_id, voters=sorted(self._identity.listed))
